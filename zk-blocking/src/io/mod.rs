@@ -161,7 +161,8 @@ impl Connection {
 
         let is_drained = match polled {
             Poll::Ready(Ok(count)) => {
-                // No event follows a close event, so reading must continue to the stream's end.
+                // Has mio reported a close since the socket was last empty? Then no further event
+                // will come, so reading must continue to the stream's end.
                 let may_be_closed = close_generation > self.drained_generation;
                 SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
             }
@@ -174,8 +175,11 @@ impl Connection {
         polled
     }
 
-    /// Returns how many bytes to read. `Socket::read` normally zeroes that many bytes first, so the
-    /// size is capped. A large frame gets all spare capacity, which Unix can fill without zeroing.
+    /// Returns how many bytes to read.
+    ///
+    /// `Socket::read` zeroes that many bytes first, so the size is capped. Only on Unix can it skip
+    /// the zeroing, by a conversion that may copy the buffer. It does so for reads above the cap,
+    /// so a large frame gets all spare capacity there.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.
@@ -189,6 +193,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.reactor.state().sockets.retain(|socket| !Arc::ptr_eq(socket, &self.socket));
+        // The reactor has just dropped its reference, so this one is unique.
         if let Some(socket) = Arc::get_mut(&mut self.socket) {
             // If this fails, the poll may report events of a socket that is closed.
             _ = self.reactor.registry.deregister(&mut socket.stream);
@@ -226,6 +231,7 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
     async fn open(&self, mut stream: TcpStream) -> io::Result<Connection> {
         let Reactor { registry, tokens, .. } = &*self.reactor;
         let token = tokens.clone().next().ok_or_else(|| io::Error::other("there is no token for the socket"))?;
+        // A new socket counts as empty until the next event.
         let drained_generation = self.reactor.state().generation;
         registry.register(&mut stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
         let socket = Arc::new(Socket::new(stream));

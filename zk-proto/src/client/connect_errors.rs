@@ -19,10 +19,10 @@ impl Client {
             let time_disconnected = state.session.metrics().disconnected;
             Readiness::Ready(time_disconnected)
         });
-        // The message shows whole milliseconds. The diagnosis looks back by the same duration, so
-        // rounding down could make it miss the first attempt.
-        let rounded = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
-        failed.map(|waited| self.connect_failure(rounded(waited)).into())
+        // The message shows whole milliseconds. `connect_failure` searches the last `waited` for a
+        // cause, so rounding down could make it miss the first attempt.
+        let round_up = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
+        failed.map(|waited| self.connect_failure(round_up(waited)).into())
     }
 
     /// Returns the error of `connect` if the driver could not start or has stopped.
@@ -43,7 +43,7 @@ impl Client {
         let reason = state.start_failure.as_deref()?;
         let servers =
             state.session.config().servers.iter().map(|server| (server.clone(), Some(reason.into()))).collect();
-        // The system's error is the certain reason. It is not a `LossCause`, so `servers` has it.
+        // No `LossCause` describes the system's error, so it appears as each server's last error.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
     }
 

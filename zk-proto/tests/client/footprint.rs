@@ -67,8 +67,8 @@ fn an_event_keeps_no_read_buffer_alive() {
     });
 }
 
-/// Data of 64 KiB or more may share the read buffer of a busy client, which has four times that
-/// size (256 KiB). The sizes lie on both sides of these two values.
+/// A busy client has a read buffer of 256 KiB, and data of 64 KiB or more may share it: hence the
+/// factor of four. The tested sizes lie on both sides of these two values.
 #[test]
 fn data_keeps_at_most_four_times_its_size_alive() {
     for data_bytes in [60_000, 70_000, 200_000, 260_000, 900_000] {

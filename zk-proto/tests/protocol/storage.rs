@@ -71,12 +71,15 @@ fn ephemeral_nodes_are_deleted_with_their_session_whether_or_not_the_log_lists_t
 fn refused_requests_change_nothing_and_say_why() {
     for release in [V3_4, V3_9] {
         let mut tree = Tree::fresh(Scope::All);
-        let refused: Vec<_> = records(release)
-            .iter()
-            .filter(|record| tree.apply(record).is_empty())
-            .filter_map(LogRecord::error)
-            .collect();
+        let mut refused = Vec::new();
+        for record in records(release) {
+            let changes = tree.apply(&record);
+            if changes.is_empty() {
+                refused.extend(record.error());
+            }
+        }
 
+        // The multi for `/never` is the last request that the server refused.
         assert_eq!(refused.last(), Some(&ErrorCode::NoNode), "{release}");
         assert!(tree.get("/never").is_none());
     }
@@ -97,6 +100,8 @@ fn a_snapshot_and_the_logs_after_it_give_the_same_as_all_logs() {
         }
 
         let nodes = |tree: &Tree| -> Vec<_> {
+            // Compare only the nodes that clients created. The server creates `/zookeeper` itself,
+            // without a transaction.
             let own = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
             own.map(|(path, node)| (path.to_string(), node.clone())).collect()
         };
@@ -137,6 +142,8 @@ fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
     assert_eq!(errors, [ErrorCode::NoNode]);
 }
 
+/// A server keeps applying transactions while it writes a snapshot, so each node in it may be from
+/// a different time. Replaying the log over such a *fuzzy* snapshot must still give the final tree.
 #[test]
 fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     let records = records(FOLLOWER);
@@ -182,10 +189,11 @@ fn digests_are_those_of_the_server() {
 #[test]
 fn a_node_is_unknown_before_its_first_logged_change() {
     let records = records(V3_9);
-    let set = records.iter().position(|record| matches!(&record.txn, Txn::SetData(_))).unwrap();
+    // Skip the create of `/config/db`. Two of its changes remain: the `setData` and the delete.
+    let set_index = records.iter().position(|record| matches!(&record.txn, Txn::SetData(_))).unwrap();
     let mut tree = Tree::unknown(Scope::Node("/config/db".into()));
 
-    let changes: Vec<_> = records[set..].iter().flat_map(|record| tree.apply(record)).collect();
+    let changes: Vec<_> = records[set_index..].iter().flat_map(|record| tree.apply(record)).collect();
 
     assert_eq!(changes[0].before, Before::Unknown);
     let Before::Node(node) = &changes[1].before else { panic!("{changes:?}") };
@@ -268,9 +276,9 @@ fn a_half_written_record_is_reported_as_damaged() {
         let mut torn = whole.clone();
         torn[written..end].fill(0);
 
-        let (items, end) = decode_log(&torn);
+        let (items, outcome) = decode_log(&torn);
 
-        assert_eq!(end, Ok(()), "{written}");
+        assert_eq!(outcome, Ok(()), "{written}");
         let Some(LogItem::Damaged(StorageError { kind, .. })) = items.last() else { panic!("{written}: {items:?}") };
         // Each record still yields an item, and there is one more boundary than records. The last
         // record lacks the byte that marks its end.

@@ -1,7 +1,9 @@
 //! Secrets do not leak: the tests give a secret to every input that takes one, let everything fail
 //! that can, and search everything that a program could print or trace.
 //!
-//! Each test is named after the secret or input that it covers.
+//! Each test is named after the secret or input that it covers. It collects debug output and error
+//! messages in a [`Printed`], and searches that for pieces of the secret: as text, as a list of
+//! bytes, and in hexadecimal.
 #![cfg(unix)]
 
 use std::{
@@ -84,10 +86,13 @@ fn collect_traces() {
 fn assert_hidden(printed: &Printed, secret: &[u8]) {
     printed.assert_no_leak_of(secret);
     let traced = TRACED.lock().unwrap();
+    // An empty trace would pass trivially. Every caller has connected, so the trace must show that.
     assert!(traced.text.contains("connect"), "nothing was traced: {}", traced.text);
     traced.assert_no_leak_of(secret);
 }
 
+/// Returns a builder that makes failures easy to provoke: it gives up connecting quickly, and its
+/// client does not replace an expired session.
 fn builder(servers: &str) -> Builder<OnSmol> {
     collect_traces();
     let builder = Builder::new(servers).unwrap().with_runtime(OnSmol).on_expiry(OnExpiry::End);
@@ -102,6 +107,8 @@ fn print_failed_connect(printed: &mut Printed, builder: Builder<OnSmol>) {
 
 /// Makes every kind of call fail, the last one because the session has ended.
 async fn print_failed_calls(printed: &mut Printed, server: &TestServer, client: &Client) {
+    // A missing node, an invalid path, an existing node, an empty ACL, too much data, a failed
+    // transaction, and a timeout.
     printed.add_expected_error(client.get_data("/none").await);
     printed.add_expected_error(client.get_data("none").await);
     printed.add_expected_error(client.create("/zookeeper", b"").await);
@@ -243,7 +250,7 @@ fn a_private_key() {
     }
     let authority = Authority::new("an authority");
     let identity = authority.issue(["localhost", "127.0.0.1"]);
-    let client = authority.issue(["a client"]);
+    let client_identity = authority.issue(["a client"]);
     let trusting = |authority: &Authority| Tls::builder().roots(authority.pem());
     let mut printed = Printed::default();
     let plain = TestServer::start().unwrap();
@@ -252,25 +259,25 @@ fn a_private_key() {
     // Three failures: a server without TLS, an untrusted server, and a client certificate that does
     // not match the key.
     for Case { server, trusted, presented } in [
-        Case { server: &plain, trusted: &authority, presented: &client },
-        Case { server: &secure, trusted: &Authority::new("another"), presented: &client },
+        Case { server: &plain, trusted: &authority, presented: &client_identity },
+        Case { server: &secure, trusted: &Authority::new("another"), presented: &client_identity },
         Case { server: &secure, trusted: &authority, presented: &Authority::new("another").issue(["a client"]) },
     ] {
-        let options = trusting(trusted).identity(&presented.certificates, &client.key);
+        let options = trusting(trusted).identity(&presented.certificates, &client_identity.key);
         printed.add_debug(&options);
         match options.build() {
             Ok(tls) => print_failed_connect(&mut printed, builder(&server.connect_string()).tls(tls)),
             Err(error) => printed.add_error(&error),
         }
     }
-    let tls = trusting(&authority).identity(&client.certificates, &client.key).build().unwrap();
+    let tls = trusting(&authority).identity(&client_identity.certificates, &client_identity.key).build().unwrap();
     block_on(async {
         let client = builder(&secure.connect_string()).tls(tls).connect().await.unwrap();
         print_failed_calls(&mut printed, &secure, &client).await;
     });
 
     // The Base64 text of the key, without its BEGIN and END lines.
-    let key: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
+    let key: String = client_identity.key.lines().filter(|line| !line.starts_with('-')).collect();
     assert_hidden(&printed, key.as_bytes());
 }
 
@@ -306,9 +313,9 @@ fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_passwor
     let password_file = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     std::fs::write(&password_file, SECRET).unwrap();
     let authority = Authority::new("an authority");
-    let clients = std::fs::read_to_string(file("root.pem")).unwrap();
+    let client_roots = std::fs::read_to_string(file("root.pem")).unwrap();
     let server =
-        TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &clients).start().unwrap();
+        TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &client_roots).start().unwrap();
     let store = KeyStore::file(file("keytool.jks")).password_file(&password_file);
     let tls = Tls::builder().roots(authority.pem()).identity_store(store).build().unwrap();
 
@@ -351,6 +358,7 @@ fn with_each_char_removed(text: &str) -> impl Iterator<Item = String> {
 #[test]
 fn settings_in_toml_and_json() {
     let mut printed = Printed::default();
+    // In the settings of this test and the following ones, `@` stands for the secret.
     let text =
         "auth = 'digest:bob:@'\nsasl = 'digest-md5:bob:@'\ntls = { key_password = '@', key_store_password.file = '@' }";
     for text in with_each_char_removed(text) {

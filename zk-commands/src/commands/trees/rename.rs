@@ -1,13 +1,15 @@
 //! Moves a tree: `mv`.
 //!
-//! ZooKeeper cannot rename a node, so `mv` copies the tree and deletes the source. If another
-//! client changes the source during the copy, nothing is deleted. If it does so during the
-//! deletion, the nodes that are not yet deleted stay.
+//! ZooKeeper cannot rename a node, so `mv` copies the tree and deletes the source. It stops as soon
+//! as it notices that another client has changed the source, and leaves the remaining nodes there.
 //!
-//! A server refuses a delete only if the node's data version differs or it has children. That
-//! misses a recreated node, a new ACL (a "list" in the help text) and a used sequence number. A
-//! `Stat` shows these, but a delete returns none. So [`Move`] empties each node with `setData` in
-//! the transaction that deletes it, and examines the `Stat` of that write.
+//! A change can also happen between the last check and the delete. The server then refuses the
+//! delete only if the node has new data or children. It does not refuse if the node was recreated,
+//! got a new ACL (a "list" in the help text), or handed out a sequence number.
+//!
+//! `mv` cannot prevent the loss of those three changes, but it reports it. The node's final `Stat`
+//! shows them, and a delete returns no `Stat`. So [`Move`] empties each node with `setData` in the
+//! transaction that deletes it, and examines the `Stat` of that write.
 
 use clap::Args;
 use serde_json::json;
@@ -90,6 +92,7 @@ impl Mv {
             let totals = SharedCounts::default();
             let is_atomic = tree_move.fits_one_transaction();
             if is_atomic {
+                // On a signal, this tells the user that the tree has moved entirely or not at all.
                 unfinished::transaction(|| tree_move.run_atomically(&totals))?;
             } else {
                 self.advise_if_unfinished(&totals, || {
@@ -114,7 +117,8 @@ impl Mv {
              \"zk cp -r --overwrite {source} {target}\", then \"zk rm -r {source}\""
         );
         let totals = totals.clone();
-        unfinished::report_on_early_end(move || totals.counts().created, move |_| advice.clone(), work)
+        let created_nodes = move || totals.counts().created;
+        unfinished::report_on_early_end(created_nodes, move |_count| advice.clone(), work)
     }
 
     /// Reads the source tree, and plans the copy and the deletion of each node.

@@ -1,4 +1,4 @@
-//! Unit tests of `hosts::connect_string`.
+//! Parsing and printing connect strings such as `a:2181,b/app`, and the errors for invalid ones.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -20,6 +20,7 @@ fn good_connect_strings_are_printed_in_full() {
         ("[::1]:1,[2001:db8::2]:2/x", "[::1]:1,[2001:db8::2]:2/x"),
         ("[fe80::1%eth0]:1", "[fe80::1%eth0]:1"),
         ("[::ffff:10.0.0.1]:1", "[::ffff:10.0.0.1]:1"),
+        // Duplicates are dropped, whatever their case.
         ("a:1,a:1,b:1,A:1,a:2", "a:1,b:1,a:2"),
         ("a,a:2181", "a:2181"),
         ("zk_1.größe-2.example.com.", "zk_1.größe-2.example.com.:2181"),
@@ -95,6 +96,7 @@ fn bad_connect_strings_name_the_piece_and_the_reason() {
         Case { text: "a:1\tb", piece: "a:1\tb", reason: BadHost { character: '\t' } },
         Case { text: "a:1\nb:1", piece: "a:1\nb:1", reason: BadHost { character: '\n' } },
         Case { text: "a:1;b:1", piece: "a:1;b:1", reason: BadHost { character: ';' } },
+        // A full-width colon and a full-width comma.
         Case { text: "a：2181", piece: "a：2181", reason: BadHost { character: '：' } },
         Case { text: "a:1，b:1", piece: "a:1，b:1", reason: BadHost { character: '，' } },
         Case { text: "\"a:1,b:1\"", piece: "\"a:1", reason: BadHost { character: '"' } },

@@ -48,7 +48,7 @@ impl Client {
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth) when the client may not read the configuration.
     /// The call also fails if the session ends first, as after `set_servers` with another ensemble.
     pub async fn follow_ensemble(&self) -> Result<(), Error> {
-        // If the program sets its own list during the read, that list wins.
+        // If the program calls `set_servers` during the read, its list wins, and no task starts.
         let before = self.server_list_version();
         let (config, _) = self.get_config().retry_throttled().await?;
         if self.server_list_version() != before {
@@ -65,6 +65,7 @@ impl Client {
 /// Applies each new configuration, until the client closes or the program calls `set_servers`.
 /// The task detects that call because it changes the client's `server_list_version`.
 async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_version: u64) {
+    // `new` only rejects invalid paths.
     let Ok(cache) = NodeCache::new(&client, CONFIG_NODE) else { return };
     let mut view = cache.current();
     let mut states = client.states();
@@ -77,8 +78,9 @@ async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_vers
                     return;
                 }
                 view = next;
-                // The view also changes when it becomes stale. Do not apply that old configuration
-                // during an outage. The view changes again after the reconnect.
+                // The view also changes when it becomes stale. Applying that old configuration
+                // during an outage could remove the servers that `restore_connect_string` adds
+                // below. The view changes again after the reconnect.
                 match view.data() {
                     Some(config) if client.state().is_connected() => ensemble.apply(&client, config),
                     _ => {}

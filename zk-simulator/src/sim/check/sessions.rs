@@ -54,8 +54,9 @@ impl Expired {
         // 15 s. This threshold is a little below that.
         let may_assume_expiry = self.silent_for > timeout * 14 / 10;
         if may_assume_expiry {
-            // The session can still exist, because a restarted ensemble gives it a fresh timeout.
-            // So the client now only aims at one round per timeout, which takes up to 8.625 s.
+            // The session can still exist, because a restarted ensemble keeps it for another 10 s.
+            // The client only aims to complete one round in that time. A round takes up to 8.625 s:
+            // 5 s for one favoured server, 2.5 s for all others, and 1.125 s of back-offs.
             let time_to_dial_all_servers = timeout * 9 / 10;
             // That figure allows 5 s for the longest dial. Some rounds wait longer, in case a
             // server is very slow, so add the excess.
@@ -178,14 +179,15 @@ mod tests {
             is_taken_over: bool,
             passes: bool,
         }
-        // A silence of 10.2 s is an ordinary expiry. After 15 s, the client assumes expiry, and a
-        // takeover makes no difference.
-        // The limits are 0.1, 0.5 and 0.9 of the 10 s timeout, each plus 50 ms of latency.
+        // Each pair of cases lies on both sides of a limit, which includes 50 ms of latency.
         let cases = [
+            // An ordinary expiry, just after the 10 s timeout: the client has 1 s to dial.
             Case { silent_ms: 10_200, reachable_ms: 1_050, is_taken_over: false, passes: true },
             Case { silent_ms: 10_200, reachable_ms: 1_051, is_taken_over: false, passes: false },
+            // After a takeover, it has 5 s.
             Case { silent_ms: 10_200, reachable_ms: 5_050, is_taken_over: true, passes: true },
             Case { silent_ms: 10_200, reachable_ms: 5_051, is_taken_over: true, passes: false },
+            // Once it assumes expiry, it has 9 s, with or without a takeover.
             Case { silent_ms: 15_000, reachable_ms: 9_050, is_taken_over: true, passes: true },
             Case { silent_ms: 15_000, reachable_ms: 9_051, is_taken_over: false, passes: false },
         ];

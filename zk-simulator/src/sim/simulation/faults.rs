@@ -22,8 +22,9 @@ impl Simulation {
         }
         self.schedule_next_fault();
         // A stalled server holds back a write, which can then commit after its client has
-        // reconnected. Workloads that test this replace most faults with such stalls. These count
-        // as `StallUp`, like any delay on the way from a client to the leader.
+        // reconnected. For workloads that test this, `draw_extra_stall` replaces most faults of
+        // some runs with such stalls. They count as `StallUp`: a delay upstream, towards the
+        // leader.
         let is_server_stall = self.draw_extra_stall();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
         // The fault draws from a fork of the generator, so the main generator does not depend on
@@ -44,8 +45,9 @@ impl Simulation {
         let delay = if now < self.burst_until {
             self.rng.millis(5, 700)
         } else {
-            // Start a calm period. The next burst is whatever time remains between its end and
-            // `burst_until`, which may be none.
+            // A calm period (the delay) and the next burst are drawn together. For example, with a
+            // delay of 2 s and `burst_until` 5 s from now, the burst lasts 3 s. If the delay is the
+            // longer one, a single fault takes the place of the burst.
             self.burst_until = now + self.rng.millis(500, 8_000);
             self.rng.millis(500, 6_000)
         };
@@ -147,7 +149,8 @@ impl Simulation {
 
 /// # Faults of one connection or process
 ///
-/// A fault that waits for a request, a reply or a dial is recorded only when it takes effect.
+/// A fault that waits for a request, a reply or a dial counts towards the fault limit at once. But
+/// `record_fault` is called only when it takes effect.
 impl Simulation {
     fn cut_after_next_request(&mut self) -> bool {
         let Some(id) = self.random_connection() else { return false };
@@ -331,6 +334,7 @@ impl Simulation {
         if !self.ensemble.expire(session) {
             return false;
         }
+        // The client could not have prevented this expiry, so `check_ended_session` skips it.
         self.expired_by_fault.insert(session);
         self.record_fault(Fault::Expiry, || format!("{session} is expired"));
         true

@@ -67,6 +67,7 @@ fn puts(table: &mut Table) {
     );
     table
         .setup("Queue(limit)", async |target| {
+            // There is room for every put, so none has to wait.
             Ok(queue_with_items(&target, 0).await?.limit(target.calls, WhenFull::Wait))
         })
         .burst("put", &[Shared(Linear)], put);

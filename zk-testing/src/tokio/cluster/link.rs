@@ -25,7 +25,7 @@ const MAX_UNDELAYED_WRITES: u32 = 100;
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
 /// Keeps the number of requests low while a client polls for the end of a fault. It applies only
-/// under the fault-injecting runner `explore`, because nothing else counts `repeated_requests`.
+/// under the fault-injecting runner `explore`: in other tests, `repeated_requests` stays zero.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if they are at most this far apart. It exceeds [`BUSY_DELAY`], so
@@ -114,7 +114,8 @@ impl Link {
         Ok(self.input.len() - before)
     }
 
-    /// Queues bytes for the client. Returns when they arrive, if that is not now.
+    /// Queues bytes for the client. If they are delayed, returns their arrival time, at which the
+    /// caller must call `wake_reader`.
     pub(super) fn send(&mut self, bytes: Bytes, delay: Duration, now: Instant) -> Option<Instant> {
         if bytes.is_empty() {
             return None;
@@ -129,7 +130,8 @@ impl Link {
         (due > now).then_some(due)
     }
 
-    /// Delays the server's output until `silence` after the client last received bytes.
+    /// Delays the server's output until `silence` after the client last received bytes. The client
+    /// measures silence from that point too, so counting from now could make it disconnect.
     pub(super) fn slow_down(&mut self, silence: Duration) {
         self.slow_until = self.last_received + silence;
     }

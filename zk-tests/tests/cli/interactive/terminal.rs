@@ -20,7 +20,8 @@ fn control_characters_are_escaped_on_a_terminal() {
     zk.run_words(&["create", "/a", CONTROL_SEQUENCES]).ok();
     let credentials = temp_file("harmful-auth", format!("digest:{CONTROL_SEQUENCES}:x").as_bytes());
     let nodes = temp_file("harmful.json", json!([{ "path": CONTROL_SEQUENCES }]).to_string().as_bytes());
-    // This is not a valid IP address, so the command may fail. No assertion depends on its result.
+    // Also try to plant the sequences in the node's ACL. They are not a valid IP address, so the
+    // command may fail. Either way, the node stays readable for the commands below.
     zk.run_words(&["acl", "set", "/a", &acl, "world:anyone:cdrwa"]);
 
     for line in [
@@ -37,10 +38,9 @@ fn control_characters_are_escaped_on_a_terminal() {
     ] {
         let shown = zk.on_terminal(line);
         let text = shown.stdout_text();
-        assert!(
-            !CONTROL_SEQUENCES.chars().filter(|character| !character.is_ascii_graphic()).any(|c| text.contains(c)),
-            "{line}: {text:?}"
-        );
+        let mut control_characters = CONTROL_SEQUENCES.chars().filter(|character| !character.is_ascii_graphic());
+        let has_raw_control = control_characters.any(|character| text.contains(character));
+        assert!(!has_raw_control, "{line}: {text:?}");
         // The text was escaped rather than omitted. Plain and JSON output escape U+202E
         // differently, but both forms contain its digits.
         assert!(text.contains("202e"), "{line}: {text:?}");
@@ -59,7 +59,7 @@ fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
     }
     let (_server, zk) = in_memory();
     for (line, message) in [
-        // The node path is missing, and the file name is not a valid one.
+        // The user forgot the node path, and `config.json` is not a valid node path.
         ("import config.json", "zk import /PATH FILE"),
         // This file name is a valid node path, so it is the file that seems to be missing.
         ("import /config.json", "zk import /PATH FILE"),

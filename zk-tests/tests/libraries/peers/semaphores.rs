@@ -215,6 +215,7 @@ fn our_cancelled_waiter_is_skipped() {
     });
 }
 
+/// kazoo's layout stores the maximum on the server, so the first contender sets it for all others.
 #[test]
 fn our_client_and_kazoo_refuse_another_maximum() {
     let (context, client) = context_and_client();

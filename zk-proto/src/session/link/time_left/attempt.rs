@@ -1,8 +1,8 @@
 //! Divides the time until the session expires among the attempts to reconnect.
 //!
-//! With 6 s to spend and three servers, each attempt gets 1.5 s, and 1.5 s are spare. *Silent*
-//! servers, whose last attempt got no answer, share a single part. Guards, such as held locks,
-//! expire before the session does, and so can shorten an attempt further.
+//! With 6 s to spend and three servers, each attempt gets 1.5 s, which leaves 1.5 s for a retry.
+//! *Silent* servers, whose last attempt got no answer, share a single part. Guards, such as held
+//! locks, expire before the session does, and so can shorten an attempt further.
 //!
 //! The `MIN_*` and `MAX_*` bounds are fractions of the session timeout, `self.timeout`.
 //! `SHORTEST_ATTEMPT` is an absolute minimum, for very short session timeouts.
@@ -44,21 +44,22 @@ impl TimeLeft {
 
     fn share_among_servers(&self, candidate: Candidate) -> Duration {
         let Candidate { is_silent, silent_servers, servers } = candidate;
-        // `budget()` is the session's remaining time, `self.left`, minus a safety reserve. A
-        // session may outlive it by a tick, so attempts get some time even if it is zero.
+        // `budget()` is the session's remaining time, `self.left`, minus a safety reserve. Servers
+        // expire a session up to a tick late, so attempts get some time even with no budget left.
         let budget = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
-        // One part for each server that is not silent, one for all silent ones, and one in reserve.
+        // One part for each server that is not silent, one for all silent ones, and one to retry.
         let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
         let part = budget / divisor(parts);
         // Silent servers get no `MIN_ATTEMPT`: together they could then exceed their one part.
         if is_silent { part / divisor(silent_servers) } else { part.max(MIN_ATTEMPT.of(self.timeout)) }
     }
 
-    /// The only server gets one long attempt, which leaves time for three short ones. That reserve
-    /// also allows for clock differences.
+    /// The only server gets one long attempt, in case it is slow. That attempt ends early enough
+    /// for three short retries, which also allows for clock differences.
     fn share_of_only_server(&self, slow_network_minimum: Duration) -> Duration {
         let short_attempt = MIN_ATTEMPT.of(self.timeout).max(slow_network_minimum);
         // A session taken over from another process may expire much sooner than `self.left` says.
+        // For any other session, `longest` is unlimited.
         let longest = self.cap_if_taken_over(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
         self.left.saturating_sub(short_attempt * 3).max(short_attempt).min(longest)
     }
@@ -72,6 +73,7 @@ impl TimeLeft {
             return Some(limit.max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
         }
         if candidate.is_silent && candidate.silent_servers < candidate.servers {
+            // An equal share of the guards' time, so that the other servers get their turn.
             let limit = guards_left / divisor(candidate.servers);
             return Some(limit.max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
         }

@@ -239,6 +239,7 @@ fn after_a_pause_of_the_process_bytes_in_the_socket_prove_that_the_server_is_ali
     pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
+    // The ping became due during the pause.
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
 }
 
@@ -278,10 +279,13 @@ fn a_paused_process_that_finds_nothing_to_read_disconnects() {
     let mut pair = Pair::connected();
     pair.advance_clock_only(1000 * SECOND);
     pair.run_timers();
-    // The pause was longer than the timeout, so the client also presumes that its session expired.
+    // Unlike above, the session has no time left to wait for a ping's reply. The pause was longer
+    // than the timeout, so the client also presumes that its session expired.
     assert_eq!(pair.take_events(), ["Suspended(Silence)", "PresumedLost"]);
 }
 
+/// While the session reads no input, it cannot tell whether the server is silent. The server still
+/// needs pings to keep the session alive.
 #[test]
 fn a_full_event_queue_pauses_input_and_the_silence_timer_but_not_pings() {
     let mut pair = full_queue();
@@ -315,7 +319,8 @@ fn silence_counts_again_once_the_queue_has_room() {
 
 #[test]
 fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
-    // Unlike above, the server sends one more event after the queue has drained.
+    // Unlike above, the server sends one more event after the queue has drained. The 20 s of
+    // silence count from that event, with no extension for the earlier full queue.
     let mut pair = full_queue();
     drain_queue(&mut pair);
     pair.advance(5 * SECOND);

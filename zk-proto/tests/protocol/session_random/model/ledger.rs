@@ -5,6 +5,7 @@
 //! * A watch fires only after the reply to its request, and not after its removal.
 //! * If a reply shows that a node has changed, the node's watches have already fired.
 //! * After a reconnect, the first event of each persistent watch is `Resync`.
+//! * When the session leaves a server deliberately, no request fails with `Lost`.
 //!
 //! Hostile servers corrupt their replies, so order and node state are checked only for honest ones.
 
@@ -55,7 +56,8 @@ pub(crate) struct Watch {
     pub(crate) kind: WatchKind,
     /// Whether its request has succeeded.
     is_set: bool,
-    /// The watch must fire before a reply shows one of these nodes in another state.
+    /// The state in which replies have shown each node that the watch covers, by path. The watch
+    /// must fire before a reply shows another state.
     last_read: BTreeMap<String, NodeState>,
 }
 
@@ -91,18 +93,19 @@ pub(crate) struct Ledger {
     awaiting_resync: BTreeSet<u32>,
     last_answered: Option<RequestId>,
     pub(crate) ended: bool,
-    /// Whether a request was lost since the state last changed.
+    /// Whether a disconnect has failed a request with `Lost`. That event precedes `Suspended`,
+    /// which gives the cause of the disconnect, so `on_suspended` checks this flag.
     has_lost_request: bool,
-    /// Whether a hostile server has replied `Unimplemented`.
-    saw_hostile_refusal: bool,
+    /// Whether a hostile server has replied `Unimplemented`. See `on_suspended`.
+    saw_hostile_unimplemented: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) unreadable_child_zxids: BTreeSet<i64>,
-    /// Watches that have yet to report such a transaction, although a reply has shown it.
+    /// Watches that have yet to report such a transaction, although a reply has shown it. None may
+    /// be left at the end of a run.
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
-    /// Requests that were already sent when withdrawn. If such a request is queued for a resend,
-    /// withdrawing it fails it with `Lost` at once, without a new disconnect.
+    /// Requests that the caller tried to withdraw after they were sent. They stay pending.
     pub(crate) withdrawn_too_late: BTreeSet<u32>,
 }
 
@@ -152,10 +155,10 @@ impl Ledger {
         self.ended_watches.clear();
     }
 
-    /// Scans the input for an `Unimplemented` reply. Events are not enough to detect one, because
-    /// the reply to a withdrawn request causes none.
+    /// Scans the input for an `Unimplemented` reply, which `on_suspended` needs to know about.
+    /// Events are not enough to detect one, because the reply to a withdrawn request causes none.
     pub(crate) fn on_input(&mut self, input: &[u8]) {
-        self.saw_hostile_refusal |= !self.servers_are_honest
+        self.saw_hostile_unimplemented |= !self.servers_are_honest
             && input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL);
     }
 
@@ -165,6 +168,8 @@ impl Ledger {
                 assert!(!self.ended, "a reply after the end");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
+                // Withdrawing a request that waits for a resend also fails it with `Lost`. The next
+                // disconnect is not to blame for that.
                 let was_withdrawn = self.withdrawn_too_late.remove(&tag);
                 if matches!(result, Err(RequestError::Lost)) && !was_withdrawn {
                     self.has_lost_request = true;
@@ -193,13 +198,15 @@ impl Ledger {
         }
     }
 
+    /// Asserts that a deliberate disconnect has lost no request.
+    ///
+    /// There is one exception. An `Unimplemented` reply makes the session leave the server. An
+    /// honest server gives that reply to the first use of an operation, so the session holds back
+    /// writes until the first use is answered. A hostile server can give it at any time, even when
+    /// writes are in flight.
     fn on_suspended(&mut self, cause: &DisconnectReason) {
-        // A deliberate disconnect must lose no request. One reason for such a disconnect is an
-        // `Unimplemented` reply, so the session holds back writes while it tries out an
-        // operation. But a hostile server can accept the operation first, and refuse it later, when
-        // writes are in flight.
         let is_deliberate = *cause == DisconnectReason::Left;
-        if is_deliberate && !self.saw_hostile_refusal {
+        if is_deliberate && !self.saw_hostile_unimplemented {
             assert!(!self.has_lost_request, "left with requests in flight");
         }
         self.awaiting_resync.clear();
@@ -210,12 +217,18 @@ impl Ledger {
         assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
         // Reset everything except the fields that outlive a session.
         let Self {
-            servers_are_honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, ..
+            servers_are_honest,
+            saw_hostile_unimplemented,
+            removed,
+            recently_removed,
+            mut ended_watches,
+            watches,
+            ..
         } = std::mem::take(self);
         ended_watches.extend(watches.values().map(|watch| watch.id));
         *self = Self {
             servers_are_honest,
-            saw_hostile_refusal,
+            saw_hostile_unimplemented,
             removed,
             recently_removed,
             ended_watches,
@@ -242,8 +255,9 @@ impl Ledger {
     fn on_reply(&mut self, pending: &PendingRequest, result: Result<Reply, RequestError>) {
         self.check_reply_order(pending, &result);
         let is_missing = matches!(result, Err(RequestError::Server(ErrorCode::NoNode)));
-        let is_exists = matches!(pending.read, Some((Read::Exists, _)));
-        let sets_watch = result.is_ok() || (is_exists && is_missing);
+        let is_exists_call = matches!(pending.read, Some((Read::Exists, _)));
+        // Only `exists` sets its watch on a missing node too.
+        let sets_watch = result.is_ok() || (is_exists_call && is_missing);
 
         let shown = if self.servers_are_honest { node_in_reply(pending, result) } else { None };
         if let Some((path, state)) = &shown {
@@ -271,10 +285,10 @@ impl Ledger {
             let only_children_differ = known.mzxid == shown.mzxid && known.pzxid != shown.pzxid;
             let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_child_zxids.contains(&zxid));
             if only_children_differ && is_unreadable_child {
-                // Before 3.9, setting a recursive watch replaces a child watch on its path, until
-                // the session sets that again. Meanwhile, the recursive watch gets no events for
-                // children that the session may not read. Only the restored child watch reports
-                // such a change, so the event may follow the reply.
+                // In this one case, the event may follow the reply. A server before 3.9 keeps one
+                // watch mode per path, so a recursive watch on `/a` replaces a child watch on `/a`.
+                // The recursive watch gets no events for children that the session may not read.
+                // Such a change is reported only once the session has set the child watch again.
                 self.overdue_watches.insert(*tag);
             } else {
                 assert_eq!(known, shown, "{watch:?} missed a change of {path}");

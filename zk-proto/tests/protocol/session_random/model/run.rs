@@ -25,7 +25,9 @@ use super::{
     sasl::{self, Exchange},
 };
 
+/// The paths that requests use. The last two are the roots: the real one, and the chroot `/app`.
 pub(crate) const PATHS: [&str; 8] = ["/a", "/b", "/a/x", "/a/y", "/a/x/deep", "/b/z", "/", "/app"];
+const NON_ROOT_PATHS: usize = PATHS.len() - 2;
 const STEPS: usize = 500;
 const MAX_ITERATIONS_UNTIL_IDLE: usize = 2_000;
 const MAX_ITERATIONS_UNTIL_CLOSED: usize = 200;
@@ -41,6 +43,17 @@ pub(crate) enum ServerBehaviour {
     Hostile,
 }
 
+/// A call that refers to something outdated. A session must tolerate all of them.
+#[derive(Clone, Copy)]
+enum StaleCall {
+    Timeout,
+    Connected,
+    Disconnected,
+    Transmit,
+    Garbage,
+    Unwatch,
+}
+
 pub(crate) struct RandomRun {
     pub(crate) rng: Rng,
     pub(crate) behaviour: ServerBehaviour,
@@ -51,7 +64,8 @@ pub(crate) struct RandomRun {
     pub(crate) ledger: Ledger,
     pub(crate) now: Instant,
     pub(crate) last_tag: u32,
-    /// Everything that the session has returned. `None` if no test compares it.
+    /// Everything that the session has returned. Tests run each seed twice and compare the
+    /// transcripts, to check that the session is deterministic. `None` under a fuzzer.
     transcript: Option<String>,
 }
 
@@ -152,12 +166,16 @@ impl RandomRun {
         assert!(next.is_none_or(|next| next > self.now), "due at {next:?} although it is {:?}", self.now);
     }
 
+    /// Returns the server-side path of a random node, inside or outside the chroot.
+    fn random_non_root_path(&mut self) -> String {
+        let root = self.rng.choose(&["", "/app"]);
+        format!("{root}{}", self.rng.choose(&PATHS[..NON_ROOT_PATHS]))
+    }
+
+    /// Changes the tree, so that the session's watches fire. It does not matter if the write fails.
     fn write_as_other_client(&mut self) {
-        // The last two of `PATHS` are the roots, which this client leaves alone.
-        let [path, other] = [(); 2].map(|()| {
-            let root = self.rng.choose(&["", "/app"]);
-            format!("{root}{}", self.rng.choose(&PATHS[..6]))
-        });
+        let path = self.random_non_root_path();
+        let other = self.random_non_root_path();
         // Watch events go to the session's connection, or to a dummy if it has none.
         let mut dummy = Connection::default();
         let link = self.wanted_link();
@@ -178,14 +196,15 @@ impl RandomRun {
                 let hidden = format!("{path}/{UNREADABLE_NAME}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
+                // The ledger lets watches report this transaction late. If both writes failed, this
+                // is an older zxid, which only makes the ledger more lenient.
                 self.ledger.unreadable_child_zxids.insert(self.ensemble.zxid());
                 changed
             }
         };
     }
 
-    /// Makes a call with an outdated time, link or watch. If the drawn call does not apply, the
-    /// link gets garbage instead, unless it is the current link to an honest server.
+    /// Makes a call with an outdated time, link or watch.
     fn make_stale_call(&mut self) {
         let known: Vec<_> = self.links.keys().copied().collect();
         if known.is_empty() {
@@ -194,20 +213,35 @@ impl RandomRun {
         let id = self.rng.choose(&known);
         let is_old_link = self.wanted_link() != Some(id);
         let past_time = Instant::from_nanos(self.now.as_nanos() / 2);
-        let ended_watches = self.ledger.ended_watches.clone();
-        match self.rng.below(6) {
-            0 => self.session.handle_timeout(past_time),
-            1 if is_old_link => self.session.handle_connected(id, past_time),
-            2 if is_old_link => self.session.handle_disconnected(id, past_time),
-            3 if is_old_link => assert!(self.session.poll_transmit(id, past_time).is_none(), "bytes for an old link"),
-            5 if !ended_watches.is_empty() => assert!(
-                self.session.unwatch(self.rng.choose(&ended_watches)).is_none(),
-                "removed a watch that had ended"
-            ),
-            // A draw of 4, or one whose condition above is false.
-            _ if is_old_link || self.behaviour == ServerBehaviour::Hostile => self.receive_garbage(id, past_time),
-            _ => {}
+        // Garbage on the current link would make an honest server hostile.
+        let allows_garbage = is_old_link || self.behaviour == ServerBehaviour::Hostile;
+        match self.choose_stale_call(is_old_link) {
+            StaleCall::Timeout => self.session.handle_timeout(past_time),
+            StaleCall::Connected => self.session.handle_connected(id, past_time),
+            StaleCall::Disconnected => self.session.handle_disconnected(id, past_time),
+            StaleCall::Transmit => {
+                assert!(self.session.poll_transmit(id, past_time).is_none(), "bytes for an old link");
+            }
+            StaleCall::Garbage if allows_garbage => self.receive_garbage(id, past_time),
+            StaleCall::Garbage => {}
+            StaleCall::Unwatch => {
+                let ended_watch = self.rng.choose(&self.ledger.ended_watches);
+                assert!(self.session.unwatch(ended_watch).is_none(), "removed a watch that had ended");
+            }
         }
+    }
+
+    /// Draws a call. Falls back to `Garbage` if there is no old link or ended watch to make it on.
+    fn choose_stale_call(&mut self, is_old_link: bool) -> StaleCall {
+        let (call, is_possible) = match self.rng.below(6) {
+            0 => (StaleCall::Timeout, true),
+            1 => (StaleCall::Connected, is_old_link),
+            2 => (StaleCall::Disconnected, is_old_link),
+            3 => (StaleCall::Transmit, is_old_link),
+            4 => (StaleCall::Garbage, true),
+            _ => (StaleCall::Unwatch, !self.ledger.ended_watches.is_empty()),
+        };
+        if is_possible { call } else { StaleCall::Garbage }
     }
 
     fn take_rare_step(&mut self) {
@@ -216,7 +250,8 @@ impl RandomRun {
             3..12 => self.session.set_servers(servers(self.rng.choose(&["a", "a,b", "b,c,d", "a,b,c,d,e"]))),
             12..20 => self.add_auth(),
             20..30 => self.ensemble.expire(),
-            30..40 => self.submit(&WhoAmI, /* read to check */ None),
+            // `None`: the reply shows no node whose state the ledger could check.
+            30..40 => self.submit(&WhoAmI, None),
             40..55 => self.toggle_partition(),
             55..65 => self.move_session(),
             _ => self.renew_if_expired(),
@@ -290,6 +325,8 @@ impl RandomRun {
         self.open_link();
         self.send_some_output();
         self.serve_and_receive_all();
+        // During a partition, the session is on a read-only server, and *probes* for a writable
+        // one. Each answer ends the partition with a chance of one in two.
         self.answer_probe();
         self.now = self.now + Duration::from_millis(20);
         self.run_timers();
@@ -312,6 +349,7 @@ impl RandomRun {
                 return;
             }
             let idle_link = if self.is_idle() { self.wanted_link() } else { None };
+            // Restart the wait whenever the session becomes idle, becomes busy or changes its link.
             if idle_link != last_idle_link {
                 last_idle_link = idle_link;
                 idle_since = self.now;

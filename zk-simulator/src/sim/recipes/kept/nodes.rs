@@ -87,14 +87,18 @@ struct Node {
     number: u64,
     kind: Kind,
     handle: Kept,
-    /// The path; for a sequential node, only the unique part of its name, such as `seq-7-`.
-    path: String,
+    /// Identifies the node. The path of a sequential node is not known in advance, so it has a
+    /// *tag* instead: the unique part of its name, such as `seq-7-`.
+    path_or_tag: String,
     /// The data that the process set last.
     wanted_data: RefCell<String>,
+    /// Whether the recipe restores its own data after another client's write, or accepts the new
+    /// data.
     on_change: OnChange,
 }
 
 impl Node {
+    /// Returns whether the node may have `data` at rest.
     fn allows_data(&self, data: &[u8]) -> bool {
         // The shared node may have another process's data: a delayed write of its former owner
         // succeeds if the new node happens to have the expected version.
@@ -171,7 +175,7 @@ impl Entry<Node> {
         let session = self.task.client.session().unwrap_or_default();
         let wanted_data = self.wanted_data.borrow();
         let violation = |what: &str, node: Option<&NodeState>| {
-            Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path)))
+            Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path_or_tag)))
         };
         match &state {
             KeptState::Present(presence) => {
@@ -182,20 +186,24 @@ impl Entry<Node> {
                     return violation("it is another one", node);
                 }
                 let data = found.data.clone().unwrap_or_default();
-                if !presence.is_current || data != self.handle.data() || !self.allows_data(&data) {
+                // `is_current` is the handle's claim that it has written the last `set_data`.
+                let handle_agrees = presence.is_current && data == self.handle.data();
+                if !handle_agrees || !self.allows_data(&data) {
                     return violation(&format!("it has other data, and was to have {wanted_data}"), node);
                 }
-                if !presence.path.contains(&self.path) {
+                if !presence.path.contains(&self.path_or_tag) {
                     return violation("it is somewhere else", node);
                 }
                 Ok(Some(presence.path.to_string()))
             }
-            KeptState::Blocked { owner } if matches!(self.kind, Kind::Shared(_)) => match oracle.node(&self.path) {
-                Some(node) if node.owner == *owner && *owner != session => Ok(None),
-                node => violation("it waits for an owner that does not exist", node),
-            },
+            KeptState::Blocked { owner } if matches!(self.kind, Kind::Shared(_)) => {
+                match oracle.node(&self.path_or_tag) {
+                    Some(node) if node.owner == *owner && *owner != session => Ok(None),
+                    node => violation("it waits for an owner that does not exist", node),
+                }
+            }
             KeptState::Failed(_) if self.kind == Kind::Shared(OnForeign::Fail) => Ok(None),
-            _ => violation("it is not at rest", oracle.node(&self.path)),
+            _ => violation("it is not at rest", oracle.node(&self.path_or_tag)),
         }
     }
 }
@@ -210,19 +218,24 @@ impl Worker<Keepers> {
             if stays_until_shutdown {
                 self.count("kept at rest");
                 self.wait_for_shutdown().await;
-            }
-            self.shared.own_paths.borrow_mut().remove(&node.number);
-            // Both ways of ending release the node: returning drops its handle.
-            self.shared.ledger.borrow_mut().allow_deletion_by_owner(&self, &node.path);
-            if stays_until_shutdown {
+                // Returning drops the handle, which releases the node.
+                self.record_release(&node);
                 return;
             }
+            self.record_release(&node);
             self.release_randomly(node.into_value()).await;
             if let Err(ClientEnded) = self.sleep_up_to_ms(500).await {
                 return;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Records that the task is about to release a node: its session may now delete it, and no
+    /// other process inherits its path.
+    fn record_release(&self, node: &Node) {
+        self.shared.own_paths.borrow_mut().remove(&node.number);
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, &node.path_or_tag);
     }
 
     fn choose_node(&self, number: u64, competes_for_shared: bool) -> NodeChoice {
@@ -241,12 +254,14 @@ impl Worker<Keepers> {
 
     fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
         let mut ledger = self.shared.ledger.borrow_mut();
-        // The ledger has no access to the counters, so a task counts on its behalf.
+        // Only tasks can count coverage. So the ledger leaves a flag when it sees an atomic
+        // replacement of any node, and the next task that gets here counts it.
         self.count_if(ledger.saw_atomic_replace, "replaced in one transaction");
         ledger.saw_atomic_replace = false;
 
         let number = ledger.next_number();
-        let NodeChoice { kind, mut path, predecessor } = self.choose_node(number, competes_for_shared);
+        let NodeChoice { kind, path, predecessor } = self.choose_node(number, competes_for_shared);
+        let path_or_tag = if kind == Kind::Sequential { path::name(&path).to_owned() } else { path.clone() };
         let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
         let wanted_data = format!("first of {number}");
         let mut builder =
@@ -262,19 +277,20 @@ impl Worker<Keepers> {
                 if self.once_in(2) {
                     builder = builder.protected();
                 }
-                // The full name is not known yet, so the ledger identifies the node by this part.
-                path = path::name(&path).to_owned();
-                ledger.sequential_tags.insert(path.clone());
+                ledger.sequential_tags.insert(path_or_tag.clone());
             }
             Kind::Persistent => builder = builder.mode(KeptMode::Persistent),
         }
         if let Some(session) = predecessor {
             self.count("inherited");
+            // The killed process's node exists until its session expires. With `replaces_session`,
+            // the recipe replaces that node instead of waiting.
             if self.once_in(2) {
                 builder = builder.replaces_session(session);
             }
         }
-        let node = Node { number, kind, handle: builder.keep(), path, wanted_data: wanted_data.into(), on_change };
+        let node =
+            Node { number, kind, handle: builder.keep(), path_or_tag, wanted_data: wanted_data.into(), on_change };
         self.shared.nodes.add(self, node)
     }
 
@@ -290,7 +306,8 @@ impl Worker<Keepers> {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
-                    // The call can wait a long time, so cancel it at a random early point.
+                    // `established` waits until the node exists. That can take long, as for an
+                    // inherited path, so cancel it at a random early point.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
@@ -356,8 +373,9 @@ impl Worker<Keepers> {
         }
     }
 
-    async fn release_randomly(&self, Node { kind, handle, path, .. }: Node) {
-        self.note(|| format!("lets go of {path} in {:?}", handle.state()));
+    /// Stops keeping a node: removes it, drops its handle, or leaves it on the server.
+    async fn release_randomly(&self, Node { kind, handle, path_or_tag, .. }: Node) {
+        self.note(|| format!("lets go of {path_or_tag} in {:?}", handle.state()));
         match self.below(4) {
             0 if kind == Kind::Persistent => {
                 handle.leave();
@@ -368,13 +386,14 @@ impl Worker<Keepers> {
                 self.count_if(is_cancelled, "removal given up");
             }
             1 | 2 => {
-                // For a sequential node, `path` is only a part of the name, so use the parent.
-                let affected_path = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
-                let is_removed = self.call_and_count(&[affected_path], "removed", handle.remove()).await;
-                // The node must stay deleted, even if an operator's write is still in flight. For
-                // ephemeral nodes, `check_at_rest` finds any that were left behind.
+                // `call_and_count` tolerates quota and ACL errors in the tree at `path`. A tag is
+                // not a path, so use the parent for a sequential node.
+                let path = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path_or_tag };
+                let is_removed = self.call_and_count(&[path], "removed", handle.remove()).await;
+                // `check_at_rest` looks for leftovers only among the ephemeral nodes, so check here
+                // that a persistent one is gone.
                 if is_removed && kind == Kind::Persistent {
-                    self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
+                    self.require(self.czxid_of(path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }
             _ => {

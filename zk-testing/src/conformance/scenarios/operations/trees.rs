@@ -34,6 +34,8 @@ pub async fn an_ensured_path_stays_when_it_is_empty(context: TestContext) {
     assert!(client.exists("/app").await.unwrap().is_some());
 }
 
+/// A server checks permissions first, so creating the existing `/closed/app` fails with `NoAuth`
+/// rather than `NodeExists`. `ensure_path` must still succeed.
 pub async fn a_path_is_ensured_below_existing_nodes_without_create_permission(context: TestContext) {
     let client = context.client().await;
     client.create("/closed", b"").await.unwrap();
