@@ -238,8 +238,9 @@ fn a_state_prints_in_words_and_says_whether_it_is_connected() {
     assert_eq!(state(), ("connected".into(), true));
     server.disconnect();
     assert_eq!(state(), ("suspended: connection closed or refused".into(), false));
-    server.advance(Duration::from_secs(9));
+    server.advance(TIMEOUT);
     assert_eq!(state(), ("presumed lost".into(), false));
+    // `server` owns the client's driver.
     drop(server);
     assert_eq!(state(), ("closed".into(), false));
 }

@@ -94,9 +94,9 @@ impl NodeToDelete {
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The search has just compared the token, so delete the node at once. A retry
-                // continues as `ByZxid`, or compares the token again if another task has reserved
-                // the node.
+                // The token has just proved that this is the right node, so delete it at once. A
+                // retry continues as `ByZxid`, which needs the reservation. If another task has
+                // that, the retry compares the token again.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }

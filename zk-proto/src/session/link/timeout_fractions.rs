@@ -29,11 +29,12 @@
 //! | limit | formula | budget of 6 s | budget used up |
 //! |---|---|---|---|
 //! | all attempts together | the budget | 6 s | 0 → 1 s ([`MIN_ATTEMPT_BUDGET`]) |
-//! | one attempt | that / (3 servers + 1 spare) | 1.5 s | 250 → 500 ms ([`MIN_ATTEMPT`]) |
+//! | one attempt | row above / (3 servers + 1 spare share) | 1.5 s | 250 → 500 ms ([`MIN_ATTEMPT`]) |
 //! | round interval | budget / 2 | 3 s | 0 → 500 ms ([`MIN_ROUND_INTERVAL`]) |
 //! | back-off within a round | interval / 4 / 3 servers | 250 ms | 42 ms |
 //!
-//! The divisors leave time for a second round, and most of each round for its attempts.
+//! Halving the budget leaves time for a second round. Back-offs get only a quarter of a round,
+//! which leaves most of it for attempts.
 //!
 //! Suppose that the budget is used up, and all three servers refuse at once. The round then takes
 //! two back-offs, at most 84 ms. The next round starts at most 500 ms after this one did.
@@ -79,7 +80,7 @@ pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 /// get only one server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
-/// How far an attempt's time limit can be raised on a slow network (to 1 s).
+/// The cap on an attempt's minimum time limit on a slow network (1 s).
 ///
 /// An attempt gets at least twice the time that the previous connection took to become ready.
 /// Without this cap, one slow handshake would use up the time for the other servers.

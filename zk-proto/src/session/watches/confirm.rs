@@ -3,13 +3,15 @@
 //! Before 3.9, a server keeps only the last watch mode that was set on a path (ZOOKEEPER-4466). If
 //! `/a` has a persistent or recursive watch, a one-shot watch on `/a` would replace it. So a read
 //! omits its watch flag, and the client fires the one-shot watch from the other watch's events. The
-//! one-shot watch is *carried*, and the other is its *carrier*.
+//! one-shot watch is *carried*, and the other is its *carrier*. A recursive watch can also carry a
+//! persistent one, whose request then asks for the recursive mode again.
 //!
 //! In two cases, a reply leaves the server without a one-shot watch that a caller needs:
 //!
 //! * A read has omitted its watch flag, but the carrier is gone by the time of the reply.
 //! * Before 3.9, a new recursive watch replaces a child watch. It cannot carry that watch, because
-//!   recursive watches get no child events.
+//!   recursive watches get no child events. Setting it again is safe, because such a server
+//!   stores the recursive watch among its data watches.
 
 use alloc::sync::Arc;
 
@@ -37,10 +39,10 @@ impl<W: Clone> Registry<W> {
         let Some(&Watch { path, carried, stage, .. }) = self.slots.get(id) else { return FollowUp::default() };
         // The server sets a watch even if its caller has abandoned it before the reply.
         let has_watcher = stage != Stage::Abandoned;
-        let requested_kind = self.mark_answered(id, path, kind);
+        let kind_on_server = self.mark_answered(id, path, kind);
 
         let missing = if kind.is_persistent() {
-            self.confirm_persistent(path, requested_kind, has_watcher, last_zxid)
+            self.confirm_persistent(path, kind_on_server, has_watcher, last_zxid)
         } else if !carried {
             // The usual case: the read has set its own watch.
             self.paths.get_mut(path).on_server.insert(List::of(kind));
@@ -61,20 +63,21 @@ impl<W: Clone> Registry<W> {
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Confirms the watch unless it is abandoned, and returns the kind that the server has set. A
-    /// persistent watch with a recursive carrier asks for a recursive one, so as not to replace it.
+    /// Confirms the watch unless it is abandoned. Returns the kind that the server has set, which
+    /// is `kind`, except that it is recursive for a persistent watch with a recursive carrier.
     fn mark_answered(&mut self, id: WatchId, path: PathKey, kind: WatchKind) -> WatchKind {
-        let mut requested = kind;
+        let mut kind_on_server = kind;
         self.change(id, path, |watch| {
             watch.kind = kind;
-            requested = watch.requested_kind();
+            kind_on_server = watch.requested_kind();
             if watch.stage != Stage::Abandoned {
                 watch.stage = Stage::Confirmed;
             }
         });
-        requested
+        kind_on_server
     }
 
+    /// Records a persistent or recursive watch. Returns the child watch that it replaced, if any.
     fn confirm_persistent(
         &mut self,
         path: PathKey,
@@ -85,7 +88,7 @@ impl<W: Clone> Registry<W> {
         self.paths.get_mut(path).on_server.insert(List::of(kind));
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
-        // Even an abandoned watch must carry the path's other watches if it has replaced them.
+        // Before 3.9, even an abandoned watch has replaced the path's others, and must carry them.
         let has_replaced_others = !self.server_keeps_all_modes;
         let is_carrier = has_watcher || has_replaced_others;
         let missing = if is_carrier { self.start_carrying(path, kind) } else { None };
@@ -111,13 +114,14 @@ impl<W: Clone> Registry<W> {
             _ if can_carry(KindSet::of(carrier), kind) => Some(true),
             _ => None,
         });
-        let is_set_child_watch = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
-        let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_set_child_watch);
+        let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
+        let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_confirmed_child);
         lacks_child_watch.then(|| self.plan_to_set(path, WatchKind::Child))
     }
 
     /// Returns whether the server has, or is about to set, a watch that can carry one of `kind`.
     fn has_carrier(&self, path: PathKey, kind: WatchKind) -> bool {
+        // An abandoned request counts too, because the server still sets its watch.
         let is_pending_carrier =
             |watch: &Watch<W>| watch.stage != Stage::Confirmed && can_carry(KindSet::of(watch.requested_kind()), kind);
         can_carry(persistent_kinds(self.paths.get(path).on_server), kind)

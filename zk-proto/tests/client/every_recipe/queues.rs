@@ -1,15 +1,17 @@
 //! Fault injection for queues: no item is lost or delivered twice.
 //!
-//! With `exact`, a queue writes *receipt* nodes, which show the outcome of a call whose reply was
-//! lost. `keep_list_above(0)` caches the child list between takes. `divert_after(n)` moves an item
-//! to the dead letters after `n` deliveries.
-//!
 //! `with_each_refusal_or_write_fault` reruns a test many times. Each run hits a different request
-//! of `env.client` (`ours`) with a refusal, a lost reply or a late write. `with_each_fault` also
-//! loses requests and sessions. `env.other_client` (`theirs`) gets no faults.
+//! of `env.client` (`ours`) with a refusal, a lost reply or a late write. Some runs follow a lost
+//! reply with a refusal, to disturb the recovery too. `with_each_fault` also loses requests and
+//! sessions. `env.other_client` (`theirs`) gets no faults.
 //!
-//! `retry_once` retries a call that the fault made fail, and `wait_for_retries` sleeps for 12 s,
-//! which outlasts the client's back-off.
+//! If a fault makes a call fail, `retry_once` retries it, and `none_if_injected_error` returns
+//! `None`. Both panic on other errors. `wait_for_retries` sleeps for 12 s, which outlasts the
+//! client's back-off.
+//!
+//! After a lost reply, a call may be unable to tell whether its write was applied. It then returns
+//! `Put::Unknown` or `Taken::Unknown`. With `exact`, a queue also writes *receipt* nodes, from
+//! which it can read the outcome.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -65,7 +67,7 @@ async fn put_and_take_two(env: TestEnv, configure: fn(Queue) -> Queue) {
 }
 
 #[test]
-fn a_queue() {
+fn a_queue_delivers_each_item_once_and_in_order() {
     // The limit is never reached. It only exposes the put's length check to faults.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, |queue| queue.limit(5, WhenFull::Wait)));
 }
@@ -77,11 +79,13 @@ fn a_queue_with_receipts() {
 
 #[test]
 fn a_queue_whose_consumers_take_in_turn() {
+    // `in_turn` makes each take acquire a lock first, whose requests get faults too.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, Queue::in_turn));
 }
 
 #[test]
 fn a_queue_whose_list_is_kept() {
+    // `keep_list_above(0)` caches the child list between takes, however short it is.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, |queue| queue.keep_list_above(0)));
 }
 
@@ -92,6 +96,7 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
     for (layout, items) in [(QueueLayout::Native, 1), (QueueLayout::Simple, 2)] {
         run(async |env| {
             env.other_client.create("/a", b"").await.unwrap();
+            // Lose the reply to the client's first request, the create.
             env.set_fault_filter(|position, _| (position == 0).then_some(Fault::Disconnect(Lost::Reply)));
 
             let put = Queue::new(&env.client, "/a").unwrap().layout(layout).put_again().put(b"item").await;
@@ -118,6 +123,8 @@ fn a_take_says_whether_it_has_the_item() {
                 // A receipt resolves a single fault, unless the session has expired.
                 Some(Taken::Unknown(_)) if is_exact => assert!(env.has_lost_session() || env.faults().len() > 1),
                 Some(Taken::Unknown(_)) => assert!(env.has_lost_connection()),
+                // Any other result is certain: the item has left the queue only if the take has
+                // returned it, and is still there after an error.
                 taken => assert_eq!(env.children("/a").is_empty(), taken.is_some()),
             }
         });
@@ -125,7 +132,7 @@ fn a_take_says_whether_it_has_the_item() {
 }
 
 #[test]
-fn an_item_whose_take_is_dropped() {
+fn a_dropped_take_puts_its_item_back() {
     with_each_refusal_or_write_fault(async |env| {
         // With the parent of the receipts in place, the take's first transaction can succeed.
         env.other_client.create("/a-receipts", b"").await.unwrap();
@@ -163,6 +170,9 @@ fn queues_by_priority_and_by_time() {
     });
 }
 
+/// Passes one item through a `WorkQueue`, which stores each item in an *entry* node. A take leaves
+/// the entry in place, creates an ephemeral *claim* node for it, and returns a *delivery*.
+/// Acknowledging the delivery deletes the entry.
 async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue) {
     let new = |client| configure(WorkQueue::new(client, "/a").unwrap());
     let ours = new(&env.client);
@@ -171,6 +181,7 @@ async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue
 
     let delivery = env.retry_once(async || ours.take().await).await;
     env.none_if_injected_error(delivery.requeue_at_tail().await);
+    // Whether or not the requeue has failed, the item must be neither lost nor duplicated.
     assert_eq!(theirs.len().await, Ok(1));
     let settled = env.retry_once(async || ours.take().await?.ack().await).await;
     assert!(settled == Settled::Done || env.has_lost_connection(), "{settled:?}");
@@ -178,7 +189,7 @@ async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue
 }
 
 #[test]
-fn a_work_queue() {
+fn a_work_queue_keeps_an_item_until_it_is_acknowledged() {
     with_each_refusal_or_write_fault(|env| put_requeue_and_ack(env, |queue| queue));
 }
 
@@ -193,7 +204,8 @@ fn a_work_queue_in_the_layout_of_kazoo() {
 fn a_work_queue_with_receipts() {
     for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
         with_each_refusal_or_write_fault(async |env| {
-            // The item is never diverted. The option only adds the requests that count claims.
+            // `divert_after(5)` would move the item to the dead letters after five deliveries. Here
+            // it only adds the requests that count them.
             let ours = WorkQueue::new(&env.client, "/a").unwrap().layout(layout).exact().divert_after(5);
             let put = env.retry_once(async || ours.put(b"item").await).await;
             if put != Put::Done {
@@ -214,7 +226,7 @@ fn a_work_queue_with_receipts() {
 }
 
 #[test]
-fn workers_that_compete() {
+fn competing_workers_claim_different_items() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&env.other_client).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
@@ -230,9 +242,9 @@ fn workers_that_compete() {
 
         assert_ne!(one.item().data(), two.item().data());
         assert_eq!(env.children("/a/taken").len(), 2);
-        // Without faults, the loser must have tried several entries at once. Each of those
-        // transactions checks an entry, and creates a claim node and a marker node. The marker has
-        // the same path in all of them, so only one can succeed.
+        // The loser does not know which entries are still free. To find one in a single round trip,
+        // it pipelines a transaction for each: check the entry, create its claim, create a marker
+        // node. All use the same marker path, so the worker claims only the first free entry.
         if env.faults().is_empty() {
             assert!(env.has_sent_multi(&[Check, Create2, Create2]));
         }
@@ -258,7 +270,7 @@ fn a_worker_that_does_not_list_the_claims() {
 }
 
 #[test]
-fn consumers_that_compete() {
+fn competing_consumers_take_different_items_in_order() {
     with_each_refusal_or_write_fault(async |env| {
         for item in 0..10 {
             assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(&[item]).await, Ok(Put::Done));
@@ -284,12 +296,13 @@ fn consumers_that_compete() {
         // Six of the ten items were taken.
         assert!(env.children("/a").len() == 4 || env.has_lost_connection());
         // Even under contention, a plain queue must create no helper node such as `/a-receipts`.
-        assert!(env.acls_by_path().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
+        let all_nodes = env.acls_by_path();
+        assert!(all_nodes.keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }
 
 #[test]
-fn workers_that_wait() {
+fn waiting_workers_each_get_one_of_the_later_items() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         let take = async || env.retry_once(async || new(&env.client).take().await).await;
@@ -307,26 +320,27 @@ fn workers_that_wait() {
 }
 
 #[test]
-fn dead_letters() {
+fn an_item_at_its_delivery_limit_becomes_one_dead_letter() {
     with_each_refusal_or_write_fault(async |env| {
         let theirs = WorkQueue::new(&env.other_client, "/a").unwrap().divert_after(1);
         assert_eq!(theirs.put(b"item").await, Ok(Put::Done));
         theirs.take().await.unwrap().nack().await.unwrap();
 
         let ours = WorkQueue::new(&env.client, "/a").unwrap().divert_after(1);
-        // The item has had its one delivery, so this take diverts it and finds nothing else. The 12
-        // s leave time for back-off after a fault.
+        // The item has had its one allowed delivery, so this take moves it to the dead letters, and
+        // finds nothing else. The timeout leaves time for back-off after a fault.
         assert!(env.retry_once(async || ours.take_timeout(Duration::from_secs(12)).await).await.is_none());
         assert_eq!((theirs.len().await, theirs.dead_letters().len().await), (Ok(0), Ok(1)));
     });
 }
 
 #[test]
-fn a_queue_with_ids() {
+fn an_item_is_removed_by_its_id() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = IdQueue::new(&env.client, "/a").unwrap();
         env.put_exactly_one("/a", async || ours.put("id", b"item").await).await;
         if env.none_if_injected_error(ours.remove("id").await).is_none() {
+            // An error must leave the item in the queue, so the retry still finds one to remove.
             env.wait_for_retries().await;
             assert_eq!(ours.remove("id").await, Ok(1));
         }

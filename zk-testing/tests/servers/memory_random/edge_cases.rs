@@ -51,7 +51,7 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
     servers.compare_all_pending().expect("both servers have sent the same events");
 }
 
-/// Sends every operation with the paths of a new server, and with unusual and invalid ones.
+/// Sends every operation with the server's built-in paths, and with unusual and invalid ones.
 fn compare_paths(servers: &mut ServerPair) {
     servers.compare_request(ALICE, OpCode::Create, create_body("/p", CreateMode::Persistent));
     servers.compare_request(ALICE, OpCode::Create, create_body("/p/e", CreateMode::Ephemeral));
@@ -59,6 +59,7 @@ fn compare_paths(servers: &mut ServerPair) {
         for op in [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2] {
             servers.compare_request(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
         }
+        // The body of these requests is only a path, so `GetAclRequest` encodes them all.
         for op in [OpCode::GetAcl, OpCode::GetAllChildrenNumber, OpCode::GetEphemerals, OpCode::Sync] {
             servers.compare_request(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
         }
@@ -77,16 +78,17 @@ fn sample_paths() -> Vec<Option<Text>> {
     let malformed = [" ", "\t/ ", "p", "p/q", "/p/", "//", "//p", "/p//q", "/p/./q", "/p/.", "/p/..", "/./q", "/p\0"];
     // The parent is persistent (`/p`), ephemeral (`/p/e`), missing, or the root.
     let by_parent_kind = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
+    // Characters inside and just outside the ranges that ZooKeeper forbids in paths.
     let characters = "\u{1}\u{7f}\u{9f}\u{a0}\u{e000}\u{f8ff}\u{ffef}\u{fff0}\u{fffd}😀ä".chars();
     let not_utf_8: [&[u8]; 8] = [
-        b"/\xED\xA0\xBD\xED\xB8\x80",
-        b"/\xED\xA0a",
-        b"/\xED\xB8",
-        b"/a\xFFb",
-        b"/\xF0\x9F",
-        b"/\xC0\x80",
-        b"/a\xE2\x82",
-        b"/\xF4\x90\x80\x80",
+        b"/\xED\xA0\xBD\xED\xB8\x80", // a surrogate pair
+        b"/\xED\xA0a",                // a truncated high surrogate
+        b"/\xED\xB8",                 // a truncated low surrogate
+        b"/a\xFFb",                   // a byte that UTF-8 never uses
+        b"/\xF0\x9F",                 // two of four bytes
+        b"/\xC0\x80",                 // an overlong NUL
+        b"/a\xE2\x82",                // two of three bytes
+        b"/\xF4\x90\x80\x80",         // above U+10FFFF
     ];
     let mut paths: Vec<_> = initial.into_iter().chain(malformed).chain(by_parent_kind).map(text).collect();
     paths.extend(characters.map(|character| text(&format!("/p/{character}"))));
@@ -148,8 +150,10 @@ fn compare_credentials(servers: &mut ServerPair) {
     authenticate(ALICE, "digest", "");
     authenticate(ALICE, "digest", "ümlaut:pä:ss");
     authenticate(SUPER_USER, "digest", "super:test");
+    // A client cannot authenticate with either of these schemes.
     authenticate(OFFENDER, "super", "super:test");
     authenticate(OFFENDER, "", "");
+    // This node is read-only, so the write shows whether the super user bypasses ACLs.
     servers.compare_request(SUPER_USER, OpCode::SetData, Body::SetData(text("/zookeeper/config"), None, Version::Any));
 }
 
@@ -198,7 +202,8 @@ fn sample_acls(servers: &ServerPair) -> Vec<Vec<Acl>> {
     for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
         acls.push(vec![entry(Perms::ALL, scheme, None)]);
         // A server removes duplicates before it validates entries, and that comparison fails on a
-        // null id. So also send the null id after another entry.
+        // null id. So also send the null id after another entry, with the same permissions and with
+        // different ones.
         for perms in [Perms::READ, Perms::WRITE] {
             acls.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
         }
@@ -219,6 +224,7 @@ fn compare_handshakes(servers: &mut ServerPair) {
     for handshake in timeouts.into_iter().chain([other_version]) {
         servers.compare_action(OFFENDER, Action::Connect(handshake));
         // Pipelines a read and the close, to check that the close does not overtake the read.
+        // Without `runs_alone`, `perform` only queues them, and `compare_all_pending` sends both.
         for (op, body) in [(OpCode::Exists, Body::Read(read_request("/"))), (OpCode::CloseSession, Body::Nothing)] {
             let action = Action::Call { op, body, damage: Damage::None };
             servers.perform(&Step { client: OFFENDER, action, runs_alone: false }).expect("nothing is sent yet");
@@ -250,8 +256,9 @@ fn compare_malformed_requests(servers: &mut ServerPair) {
     for op in [10, 23, 108, 1000, i32::MIN, i32::MAX].map(OpCode::from).into_iter().chain([CreateSession, Check]) {
         send(op, &[]);
     }
-    // Malformed bodies for the ordinary operations. `deleteContainer` is left out because the
-    // in-memory server deliberately refuses it.
+    // Malformed bodies for the ordinary operations, not for those that manage or authenticate the
+    // session. `check` was sent above, and the in-memory server deliberately refuses
+    // `deleteContainer`.
     let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
     for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
         for body in MALFORMED_BODIES {
@@ -284,6 +291,7 @@ fn compare_frames(servers: &mut ServerPair) {
     for bytes in [negative_length, length_above_limit, half_a_header, b"ruok", b"stat", b"isro", b"nono"] {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
         servers.compare_action(OFFENDER, Action::InvalidFrame(bytes.to_vec()));
+        // Also send the bytes in place of a handshake, where a server expects four-letter words.
         let [memory, real] = servers.answers_without_session(bytes);
         assert_eq!(memory, real, "{bytes:02x?}");
     }

@@ -1,4 +1,5 @@
-//! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
+//! Commands that run while `zk` holds a lock or leads: `lock` and `elect`. Two tests check that
+//! `watch` and `shell` also stop after forwarding a signal to such a command.
 //!
 //! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
 //! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
@@ -52,6 +53,7 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
         let [path, token, node] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         assert_eq!(path, "/locks/a");
         assert!(node.starts_with("/locks/a/_c_") && node.contains("-lock-"), "{node}");
+        // The fencing token is the node's creation zxid, which `stat` prints in hexadecimal.
         let created = &zk.json(&format!("stat {node}"))[0]["stat"]["czxid"];
         assert_eq!(created.as_str().unwrap(), format!("{:#x}", token.parse::<u64>().unwrap()));
         assert_eq!(zk.ok(&format!("get {node}")), "me");
@@ -71,6 +73,7 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
 fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
     let (server, zk) = in_memory();
     zk.ok("create /guarded old");
+    // The inner `zk` finds the server through `ZK_SERVERS`, which the outer one sets.
     let script = format!("printf 'check %s\\nset /guarded new\\n' $ZK_NODE | '{}' multi -", crate::zk_binary());
 
     let outcome = zk.run_words(&["lock", "/locks/a", "--", "sh", "-c", &script]);
@@ -97,12 +100,14 @@ fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
 
     holder.close_stdin();
     assert_eq!(wait_with_output(holder).code, Some(STDIN_ENDED));
+    // The lock is free now, so `--try` succeeds in any layout.
     assert_eq!(zk.ok("lock /locks/a --try --layout kazoo -- echo run"), "run\n");
 }
 
 #[test]
 fn a_command_is_ended_when_its_node_is_deleted() {
     on_each_server("lock-lost", |zk| {
+        // Without a trap for SIGTERM, "signalled" proves that `--signal int` took effect.
         let exits_on_sigint = &*EXITS_ON_SIGNAL.replace("TERM ", "");
         for (line, script, node_wording) in [
             ("lock /a", EXITS_ON_SIGNAL, "its node"),
@@ -126,6 +131,7 @@ fn a_command_is_ended_when_its_node_is_deleted() {
 #[test]
 fn a_command_that_does_not_end_is_killed_with_its_children() {
     let (server, zk) = in_memory();
+    // If `sleep` survived, it would keep standard output open, and `wait_with_output` would hang.
     let script = format!("sleep 1000 & {IGNORES_SIGTERM}");
     let mut running = start_script(&zk, "lock /locks/a --grace 100ms", &script);
     running.stdout_line();
@@ -209,7 +215,7 @@ fn on_loss_warn_lets_the_command_continue() {
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    // With `--on-loss warn`, the value of `--grace` does not change when the loss is reported.
+    // Any `--grace` would do, because `--on-loss warn` never stops the command.
     let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
@@ -220,6 +226,7 @@ fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     server.restart();
     server.refuse_connections(false);
 
+    // A second client waits for a whole session timeout, and still does not get the lock.
     assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
     assert!(server.get(&node).is_some());
     running.close_stdin();
@@ -337,6 +344,8 @@ fn leaders_run_their_commands_one_after_the_other() {
 fn an_elected_command_runs_in_each_term_until_it_fails() {
     let (server, zk) = in_memory();
     let mut running = start_script(&zk, "elect /elections/a --again", EXITS_ON_SIGNAL);
+    // The script exits with 9 after each lost term. That does not count as a failure, because `zk`
+    // has told it to end.
     let first = running.stdout_line();
     zk.ok(&format!("rm {first}"));
     assert_eq!(running.stdout_line(), "signalled");
@@ -394,6 +403,7 @@ fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
 #[test]
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
+    // `zk` would warn of a `--grace` of a quarter of the session timeout or more.
     let mut running = start_script(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
     running.stdout_line();
 

@@ -1,5 +1,6 @@
 //! The precedence of security settings. From highest to lowest, the layers are: options on a line
 //! of `zk shell`, options of the process, environment variables, and Java properties.
+//! But if a shell line names a properties file, that file overrides the process's settings.
 //!
 //! The last tests cover settings that `zk` cannot use. Such a setting is an error if ignoring it
 //! could weaken security, and causes at most a warning otherwise.
@@ -178,9 +179,12 @@ fn a_tcp_address_conflicts_only_with_tls_from_a_higher_layer() {
     // A `tcp://` address never uses TLS. That is an error if a higher layer asks for TLS, but not
     // if the address and the TLS option are in the same layer.
     let with_tcp_scheme = format!("tcp://{}", plain.servers());
+    // An option asks for TLS, above the address in a variable.
     run_with_env(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &with_tcp_scheme)])
         .fails(exit::USAGE, &[TLS_APPLIES_TO_NO_SERVER]);
+    // Both are options.
     run_with_env(&plain, &format!("--tls-ca {ca} -s {with_tcp_scheme} whoami"), &[]).ok();
+    // A shell line asks for TLS, above the address in an option.
     let script = format!("whoami --tls-ca {ca}\n");
     let shell = plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script);
     assert!(shell.to_string().contains(TLS_APPLIES_TO_NO_SERVER));
@@ -249,7 +253,6 @@ fn properties_on_a_line_of_the_shell_replace_its_options() {
 #[test]
 fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     let zk = Zk::without_server();
-    let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
 
     // `zk` reads none of these variables, but each looks like a misspelled security setting.
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
@@ -260,10 +263,13 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     // The option gets the contents of a file instead of its name.
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
     Outcome::of(misplaced).fails(exit::USAGE, &["--auth-file: expected the name of a file"]);
+    // The program that wrote a blank file may have failed, so settings may be missing.
     zk.run(&format!("--client-config {} ls", temp_file("blank", b""))).fails(exit::USAGE, &["it has no settings"]);
     // `--auth` overrides the variables for credentials, so it exempts `ZK_AUTH_FILE` from the
     // check. It does not exempt a TLS variable.
     run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
+    // These two ask for authentication, but provide no credentials.
+    let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
     zk.run(&format!("--client-config {config} ls"))
         .fails(exit::USAGE, &["zookeeper.sasl.client is set, but no jaas.conf"]);
     zk.run(&format!("--auth-file {} ls", temp_file("no-auth", b"# none\n")))
@@ -300,7 +306,7 @@ fn an_ignored_but_harmless_setting_causes_one_warning() {
         Case { options: "", name: "ZK_AUTHORIZER", value: "a" },
         // This asks for authentication, which `--auth` already provides.
         Case { options: "--auth digest:a:b", name: "ZK_ENABLE_AUTH", value: "yes" },
-        // An empty file has no setting that could be lost.
+        // Unlike a blank file, `/dev/null` is empty on purpose.
         Case { options: "", name: "ZK_CLIENT_CONFIG", value: "/dev/null" },
     ] {
         let outcome = run_with_env(&zk, &format!("{options} lock /a -- true"), &[(name, value)]);

@@ -5,12 +5,12 @@
 //!
 //! # Reads that cause disconnects
 //!
-//! A reply that is too large for the network breaks the connection each time. To end that loop:
+//! A reply that is too large for the network breaks the connection each time. The session detects
+//! that by counting how often it resends a read. But it normally does not resend a read that sets a
+//! watch: the mirror queues a new read, whose count starts at zero. To end that loop:
 //!
-//! 1. Normally, the session does not resend a lost read that sets a watch. The mirror queues a new
-//!    read, so the session cannot count its losses. After a loss, the engine therefore sets
-//!    `resend_watched_reads` until the mirror has caught up.
-//! 2. The session fails a read that is lost too often.
+//! 1. After a lost read, the engine sets `resend_watched_reads` until the mirror has caught up.
+//! 2. The session then resends such reads itself, and fails one that is lost too often.
 //! 3. The engine puts that read in [`Quarantine`](super::Quarantine). For a while, it only probes
 //!    the node with `exists`, to see whether it has shrunk.
 
@@ -34,9 +34,10 @@ const MAX_REPLIES_PER_STEP: usize = 1024;
 pub(super) struct ReadInFlight {
     /// The mirror's record of what is being read.
     pending: PendingRead,
-    /// The connection on which it was sent. Only a loss on the current one pauses further reads.
+    /// The connection on which it was sent. A lost read tells the engine that it is disconnected,
+    /// unless it has reconnected since.
     connection_number: u32,
-    response: Read,
+    future: Read,
     /// Whether an `exists` was sent in place of a quarantined read.
     is_probe: bool,
 }
@@ -67,24 +68,24 @@ impl Engine {
     }
 
     fn send_read(&mut self, pending: PendingRead, mode: ReadMode, wants_data: bool) {
-        // The read of a node that is known to be deleted sends nothing, so it needs no probe.
+        // `Deleted` means that an event has already given the answer, so no request is sent.
         let is_probe = mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
-        let response = if is_probe {
+        let future = if is_probe {
             Read::Stat(self.client.exists(&pending.path).send())
         } else {
             Read::send(&self.client, &pending.path, pending.read_kind, mode, wants_data, self.resend_watched_reads)
         };
-        self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, response, is_probe });
+        self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, future, is_probe });
     }
 
     /// Moves the completed reads from `reads` to `replies`. If none has completed, the next reply
     /// wakes the task.
     pub(super) fn collect_replies(&mut self, cx: &mut Context<'_>) {
-        while let Some(ReadInFlight { response, .. }) = self.reads.front_mut() {
+        while let Some(ReadInFlight { future, .. }) = self.reads.front_mut() {
             if self.replies.len() == MAX_REPLIES_PER_STEP {
                 return;
             }
-            let Poll::Ready((mut answer, watcher)) = response.poll(cx) else { return };
+            let Poll::Ready((mut answer, watcher)) = future.poll(cx) else { return };
             let Some(ReadInFlight { pending, connection_number, is_probe, .. }) = self.reads.pop_front() else {
                 return;
             };
@@ -100,7 +101,8 @@ impl Engine {
         }
     }
 
-    /// Queues the real read if it may succeed now. Returns the answer for the mirror.
+    /// Converts a probe's answer into one for the read that it replaced, and queues that read again
+    /// if it may succeed now.
     fn handle_probe_answer(&mut self, pending: &PendingRead, answer: Answer) -> Answer {
         let outcome = self.quarantine.handle_probe(&pending.path, answer);
         if outcome.should_retry {

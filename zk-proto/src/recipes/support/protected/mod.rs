@@ -76,8 +76,9 @@ pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<
 
 /// As [`create`], and lets the caller pipeline a request behind the create's retry.
 ///
-/// If the parent is missing, the client creates it and retries. For a unique name, it then calls
-/// `after_retry_queued`, whose requests share the round trip of that retry.
+/// A lock pipelines a child list behind its create. If the parent is missing, both fail, and the
+/// client creates the parent and retries. For a unique name, it then calls `after_retry_queued`, so
+/// that the lock can list again in the same round trip.
 pub(crate) async fn create_followed_by(
     client: &Client,
     session: SessionId,
@@ -98,15 +99,16 @@ pub(crate) async fn create_followed_by(
     Ok(guard)
 }
 
-/// Gives [`OwnNode::create`] two closures. `send` makes one attempt, and `find` searches for the
-/// node if the reply is lost or `send` returns `None`.
+/// One protected create. [`OwnNode::create`] runs its retry loop with two closures: `send` makes
+/// one attempt, and `find` searches for the node if the reply is lost or `send` returns `None`.
 struct Creator<'a> {
     client: &'a Client,
     session: SessionId,
     spec: &'a NodeSpec<'a>,
     /// The requested path: `<parent>/<prefix>`.
     path: &'a str,
-    /// Cleans up if the parent is created but no child: servers keep such a container.
+    /// Records whether the parent was missing. Cleans it up if it gets no child, because servers
+    /// delete only containers that have had one.
     container: UnusedContainer<'a>,
 }
 
@@ -131,7 +133,8 @@ impl Creator<'_> {
     async fn send_unique(&self, after_retry_queued: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
         let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let pipeline_behind_retry = async {
-            if self.container.was_missing() {
+            let is_retry = self.container.was_missing();
+            if is_retry {
                 after_retry_queued();
             }
         };
@@ -144,9 +147,9 @@ impl Creator<'_> {
         let Self { client, session, spec, .. } = *self;
         let send = || with_parents(|| self.create_parent(), || create_and_reserve(client, session, spec));
         let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
-        let (path, reservation) = guard.create(send, find).await?;
-        guard.set_reserved_path(self.path, path, reservation);
-        // The reservation distinguishes this node from duplicates, so they can be removed now.
+        let (created_path, reservation) = guard.create(send, find).await?;
+        guard.set_reserved_path(self.path, created_path, reservation);
+        // The reservation protects this node, so the background removal of duplicates can start.
         guard.remove_late_nodes();
         Ok(())
     }
@@ -161,12 +164,13 @@ impl Creator<'_> {
     }
 }
 
-/// Sends one create of a node with a common prefix, and reserves the node when the reply
-/// arrives. Returns `None` if another caller has reserved it, or the client has ended.
+/// Sends one create of a node with a common prefix, and reserves the node when the reply arrives.
 ///
-/// Searches and cleanups take any unreserved node for their own. So the reservation must not wait
-/// for the caller, which may not be polled for a long time. Replies arrive in order, so the node is
-/// reserved before a search can have listed it and then read it.
+/// Searches and cleanups take any unreserved node, and the caller may not be polled for a long
+/// time. So a background task awaits the reply and reserves the node. It has a head start, because
+/// a search must first list the node and then read it.
+///
+/// Returns `None` if another caller has reserved the node nevertheless, or the client has ended.
 async fn create_and_reserve(
     client: &Client,
     session: SessionId,

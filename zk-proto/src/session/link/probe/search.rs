@@ -44,17 +44,17 @@ impl Search {
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn search_writable(&mut self) {
         let now = self.now;
-        let longest_pause = self.max_probe_interval();
+        let expiry_limit = self.max_probe_interval();
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.writable_search {
-            search.schedule_next(now, longest_pause);
+            search.schedule_next(now, expiry_limit);
         }
         // Without a server to ask, the search stays scheduled, because the server list may change.
         let Some(server) = self.rotation.next_writable_probe() else { return };
         let id = self.new_link_id();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
         // Only one probe runs at a time, so a silent server must not hold up the next probe.
-        probe.deadline = now + PROBE_TIMEOUT.min(longest_pause);
+        probe.deadline = now + PROBE_TIMEOUT.min(expiry_limit);
         self.probe = Some(Box::new(probe));
     }
 
@@ -88,7 +88,7 @@ impl<T, W: Clone> Session<T, W> {
             return Duration::MAX;
         }
         // The expiry counts from the last contact with the quorum, not from a disconnect. If no
-        // contact was ever confirmed, count from the clock's origin.
+        // contact was ever confirmed, assume the earliest time, the clock's origin.
         let last_confirmed = self.liveness.confirmed();
         let lost_quorum_at = last_confirmed.unwrap_or_default();
         match TimeLeft::new(identity.timeout, last_confirmed, lost_quorum_at, self.now) {
@@ -102,6 +102,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Moves to `server` as soon as no requests are in flight.
     pub(super) fn move_to_probed(&mut self, server: &Server) {
         self.rotation.override_next(server);
+        // `leave` only marks the link, and `leave_if_idle` drops it.
         self.leave();
         self.leave_if_idle();
     }

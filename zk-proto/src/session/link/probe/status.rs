@@ -25,17 +25,17 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns whether to ask again although the routine probes are over.
     ///
     /// A server that had no leader at first may later be *behind*: its last zxid is older than the
-    /// session's, so it still closes each handshake. If all servers close handshakes,
-    /// `record_closed_handshake` detects that. This covers the other cases, such as one server
-    /// being down, by asking at growing intervals: after 4, 8, 16, … rounds.
+    /// session's, so it still closes each handshake. `record_closed_handshake` looks for such a
+    /// server only if all servers close handshakes. In other cases, such as one server being down,
+    /// this asks at growing intervals: after 4, 8, 16, … rounds.
     fn is_status_recheck_due(&self) -> bool {
         // This is `rotation.len()`, but never zero.
         let servers = self.round_len();
-        let all_close = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
+        let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
         let rounds = self.dials / servers;
         // No server can be behind a session that has seen no transaction.
         let has_seen_transaction = self.last_zxid.0 > 0;
-        has_seen_transaction && !all_close && rounds > 2 && rounds.is_power_of_two()
+        has_seen_transaction && !have_all_closed && rounds > 2 && rounds.is_power_of_two()
     }
 
     /// Records the answer to any kind of probe for the `SessionReport`.

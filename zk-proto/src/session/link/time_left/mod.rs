@@ -30,7 +30,7 @@ const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct TimeLeft {
     timeout: Duration,
-    /// For how long no server can expire the session. If `is_taken_over`, only an upper bound.
+    /// The time until the earliest possible expiry. If `is_taken_over`, only an upper bound.
     left: Duration,
     /// Whether the client resumes another process's session, whose last contact is unknown.
     is_taken_over: bool,
@@ -50,17 +50,22 @@ pub(in crate::session) enum Round {
 impl TimeLeft {
     /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
     ///
-    /// A server last heard from the client at `last_confirmed` or later, but not after `lost`, when
-    /// the link was lost. `last_confirmed` is `None` for a session taken over from another process.
-    pub(crate) fn new(timeout: Duration, last_confirmed: Option<Instant>, lost: Instant, now: Instant) -> Option<Self> {
+    /// A server last heard from the client at `last_confirmed` or later, but not after `lost_at`,
+    /// when the link was lost. `last_confirmed` is `None` for a session that was taken over.
+    pub(crate) fn new(
+        timeout: Duration,
+        last_confirmed: Option<Instant>,
+        lost_at: Instant,
+        now: Instant,
+    ) -> Option<Self> {
         // Servers expire sessions only at the end of a tick, so up to one tick late.
-        if now >= lost + timeout + MAX_SERVER_TICK.of(timeout) {
+        if now >= lost_at + timeout + MAX_SERVER_TICK.of(timeout) {
             return None;
         }
-        let end = last_confirmed.unwrap_or(lost) + timeout;
+        let earliest_expiry = last_confirmed.unwrap_or(lost_at) + timeout;
         Some(Self {
             timeout,
-            left: end.saturating_since(now),
+            left: earliest_expiry.saturating_since(now),
             is_taken_over: last_confirmed.is_none(),
             guards_left: None,
         })

@@ -1,9 +1,8 @@
 //! Handles the reply to a *bundle*, a `multiRead` into which the session has combined reads.
 //! Each read keeps its own entry in `in_flight`, and the entries of a bundle are adjacent.
 //!
-//! If the reply is an unexpected error or malformed, the session resends the reads one by one. It
-//! does so only if no later request is in flight, because the reads must not see the effect of one.
-//! Otherwise they fail.
+//! If the reply is an unexpected error or malformed, the session resends the reads one by one. But
+//! if a later request is in flight, resent reads could see its effect, so they fail instead.
 //!
 //! The first bundle for a server is a *trial*, because the server may not support `multiRead`. The
 //! session holds back later requests until the reply (`gate`), so a trial can always be resent.
@@ -58,7 +57,7 @@ impl<T, W: Clone> Session<T, W> {
                     ready.gate.mark_supported(first.required_op, &ready.in_flight);
                 }
             }
-            // Each read would get this error on its own.
+            // Pass these on, because each read would get the same error on its own.
             ErrorCode::ThrottledOp
             | ErrorCode::SessionExpired
             | ErrorCode::SessionMoved
@@ -103,7 +102,7 @@ impl<T, W: Clone> Session<T, W> {
                     self.requeue_singly(read, remaining_count);
                     break;
                 }
-                // The start of the next result is unknown.
+                // Too late to resend. The later results fail too, because their start is unknown.
                 results.discard_unparsed();
             }
             self.complete_bundled_read(read, result, header, zxid_before)?;

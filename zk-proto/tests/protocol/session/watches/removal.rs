@@ -23,6 +23,7 @@ fn the_last_watcher_to_leave_removes_the_servers_watch() {
     assert_eq!(pair.take_ops(), []);
     assert_eq!(unwatch(&mut pair, second), Some("second"));
 
+    // No watch on the path is needed any more, so one removal can cover all types.
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
     assert_eq!(unwatch(&mut pair, second), None, "it is gone");
 }
@@ -36,7 +37,8 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
         pair.refuse_next(ErrorCode::ThrottledOp);
     }
 
-    // Each back-off is over within 200 ms, and only one removal is retried after it.
+    // Each back-off is over within 200 ms, and only one removal is retried after it. The server
+    // throttles as many retries as there are paths.
     for _ in 0..3 {
         assert_eq!(pair.take_ops(), []);
         pair.advance(Duration::from_millis(200));
@@ -77,6 +79,8 @@ fn before_3_9_a_throttled_removal_waits_until_a_new_watch_has_fired() {
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
+/// Returns a session that has yet to retry the removal of a recursive watch on `/a`, and has set a
+/// data watch there since. Resending the removal with `Any` would remove the new watch too.
 fn with_new_watch_after_throttled_removal(release: Release) -> Pair {
     let mut pair = Pair::connected();
     let old = set_watch(&mut pair, &recursive("/a"), "old");
@@ -133,6 +137,7 @@ fn a_removal_is_not_resent_after_a_reconnect() {
     let in_flight = set_watch(&mut pair, &GetData::new("/a"), "w");
     let waiting = set_watch(&mut pair, &GetData::new("/b"), "w");
     unwatch(&mut pair, in_flight);
+    // Sends the first removal. The second stays in the send queue.
     pair.flush();
     unwatch(&mut pair, waiting);
 
@@ -152,6 +157,7 @@ fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_removed() {
     unwatch(&mut pair, old);
     assert_eq!(pair.take_ops(), []);
 
+    // The refused read sets no watch, so no watcher needs the server's watch any more.
     pair.refuse(&sent, ErrorCode::NoAuth);
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
@@ -187,7 +193,8 @@ fn assert_removed_by_type(removed: WatcherType, types: &[WatcherType]) {
 
 #[test]
 fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
-    // Before 3.9, a removal by type would also remove a persistent watch, but there is none here.
+    // Before 3.9, a server stores a persistent watch as both a data and a child watch, so removing
+    // either type would break it. There is none here, so both releases can remove by type.
     for release in [Since3_9, Before3_9] {
         let mut pair = connected_to(release);
         set_watch(&mut pair, &GetChildren::new("/a"), "list");
