@@ -4,9 +4,12 @@
 //! the socket IO. By default that is the client's background thread, but handing each request to it
 //! would cost two thread switches.
 //!
-//! So a request that is queued inside `wait` records its client in a thread-local, and wakes no
-//! thread if none is driving. Once the waiting thread has called `take_client_to_drive`, it must
-//! either drive that client itself, or notify the background thread.
+//! So a thread that waits for a reply may drive the client itself. Afterwards, the background
+//! thread stays idle for a moment, because another request is likely.
+//!
+//! A request that is queued inside `wait` does not wake an idle background thread. It only records
+//! its client in a thread-local, which `take_client_to_drive` empties. The waiting thread must then
+//! drive that client or notify the background thread, so that the request is sent.
 
 use std::{
     fmt,
@@ -62,9 +65,9 @@ pub trait Wait: IntoFuture + Sized {
     /// then withdrawn. One that was sent may be applied or not, as with
     /// [`timeout`](crate::Call::timeout).
     ///
-    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. A thread that has been
-    /// the client's only user waits for its replies in a socket read that cannot be interrupted. If
-    /// its reply is late, a call from another thread has to wait until that read times out.
+    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. The reason is that a
+    /// thread which has been the client's only user waits for replies in a short socket read that
+    /// cannot be interrupted. A second thread that calls the client must wait until that read ends.
     ///
     /// # Errors
     ///
@@ -234,6 +237,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             }
             return Ok(output);
         }
+        // After a timeout, this returns promptly and hands any remaining work to another thread.
         if let Some(client_thread) = client_to_drive {
             parker.drive_client(client_thread, deadline);
         }

@@ -10,16 +10,17 @@ use crate::{Instant, SessionId, Zxid};
 
 #[derive(Debug, Default)]
 pub(super) struct RecipeState {
-    /// The session and `czxid` of each node that is [reserved](super::NodeReservation) for one
-    /// caller, because its name does not show its owner.
+    /// The session and `czxid` of each [reserved](super::NodeReservation) node. Its name does not
+    /// show its owner, so another caller could otherwise mistake it for its own.
     pub(super) reserved_nodes: BTreeSet<(SessionId, Zxid)>,
-    /// Wakers that end the recipes' statuses when the client ends. Each is taken when it is woken.
+    /// Wakers that tell recipes that the client has ended. Each is taken when it is woken.
     pub(super) end_hooks: Option<Box<Slots<Option<Waker>>>>,
     /// Which ephemeral nodes belong to recipes. Boxed, because most clients have none.
     pub(super) ledger: Option<Box<NodeLedger>>,
-    /// How often the client has connected.
+    /// How often the client has connected. Recipes compare counts to detect a reconnect.
     pub(super) connection_count: u64,
-    /// How often `Client::add_auth` has added credentials. Wraps around.
+    /// Counts `Client::add_auth` calls, and wraps around. A change makes recipes retry denied
+    /// reads.
     pub(super) auth_count: u32,
     /// When the last back-off after a throttled request began, and its length.
     pub(super) throttle_backoff: Option<(Instant, Duration)>,
@@ -28,8 +29,8 @@ pub(super) struct RecipeState {
     /// When a transaction of combined writes was last lost with its connection. Its size may have
     /// caused that, so the client stops combining writes for a while.
     pub(super) batch_lost_at: Option<Instant>,
-    /// Servers keep recent transactions in memory, so recipes limit their average size. This is how
-    /// many bytes recent ones have stayed below that limit.
+    /// Servers keep recent transactions in memory, so recipes limit their average size. Smaller
+    /// transactions earn this credit, in bytes, and larger ones spend it.
     pub(super) write_credit: u32,
     /// Counts the active bulk jobs, such as cache loads: each holds a clone.
     pub(super) job_counter: Option<Arc<()>>,

@@ -30,7 +30,7 @@ fn run_all(seeds: Range<u64>, config: &Config, workload: &dyn Workload) -> Cover
 fn a_fixed_seed_range_passes_and_covers_every_fault() {
     let coverage = run_all(0..sized(20, 300), &Config::default(), &Mixed);
 
-    // The simulator must have a name for every operation, error and event that occurred.
+    // An operation, error or event is "undecided" if the simulator has no name to count it under.
     assert!(!coverage.has_undecided(), "{coverage}");
     // A `Refusal` is a fault in which servers refuse requests, for example by throttling.
     let names = Fault::ALL.map(Fault::name).into_iter().chain(Refusal::ALL.iter().map(|refusal| refusal.name()));
@@ -131,6 +131,7 @@ fn no_fault_is_injected_when_all_are_disabled() {
     assert_eq!(report.coverage.get("link", "Dialing to Offline"), 0);
 }
 
+/// The *budget* is the largest reply and transaction that a client may make a server build.
 #[test]
 fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
     let mut small_replies = Config::default();
@@ -164,11 +165,13 @@ fn clients_work_with_a_small_jute_max_buffer() {
 #[test]
 fn recipes_allow_for_a_write_that_lands_after_a_sync() {
     let mut config = Config::default();
-    // `StallUp` can make a server hold back a write and a handshake. When the stall ends, the old
-    // handshake moves the session back to that server, so the leader accepts the old write. The
-    // coverage counts that as "late-handshake".
+    // With `StallUp`, one server of an ensemble can delay a write on its way to the leader. If the
+    // session has moved to another server meanwhile, the leader normally rejects that write. But
+    // the stalled server can delay a handshake of the session too. That moves the session back, so
+    // the leader accepts the write. The coverage counts this as "late-handshake".
     config.faults = Faults::NONE.with(Fault::StallUp);
     config.servers = 3..=3;
+    // Enough seeds for each workload to meet a late handshake.
     let seed_counts: [(&dyn Workload, u64); 5] =
         [(&sim::Locks, 100), (&sim::KeptNodes, 60), (&sim::Queues, 25), (&sim::WorkQueues, 20), (&sim::Numbers, 20)];
 
@@ -246,8 +249,8 @@ fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
 
 #[test]
 fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
-    // `Load` lowers its clients' limits when the simulated server is slow. This undoes that, so
-    // holders must keep their locks with the defaults, whichever server the seed selects.
+    // The seed determines the simulated server's speed, and `Load` lowers its clients' limits for a
+    // slow server. This undoes that, so holders must keep their locks with the defaults.
     let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
     for seed in [189, 729, 886] {
@@ -261,8 +264,8 @@ fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
 #[test]
 fn most_runs_of_load_use_only_the_default_limits() {
     let mut config = Config::default();
-    // `trouble` is the duration of a run's main phase. 3 s is long enough for all clients to start,
-    // and too short for their bursts of requests.
+    // The limits are chosen when a client starts, so a short run suffices. `trouble` is the
+    // duration of the main phase: in 3 s, all clients start, but send no burst of requests yet.
     config.trouble = Duration::from_secs(3);
     let seeds = sized(6, 20);
 

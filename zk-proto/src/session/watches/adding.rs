@@ -11,8 +11,10 @@
 //! | child | persistent, if there is no recursive one | no watch |
 //! | persistent, before 3.9 | recursive | the recursive watch again |
 //!
-//! In row 2, a recursive watch may have replaced the persistent one. It cannot carry a child watch
-//! itself, because their ACL checks differ. Rows 1 and 2 apply to every server version.
+//! A recursive watch cannot carry a child watch, because it omits children that the session may not
+//! read. It may also have replaced the path's persistent watch, which then cannot carry one either.
+//!
+//! One-shot watches are carried on every server version.
 //!
 //! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
 //! reply, it is `Abandoned`, but the server still sets it.
@@ -35,18 +37,19 @@ pub(in crate::session) enum WireMode {
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
-    /// Get `self` from `Watches::get_or_create`. Before the first watch, `Watches` dereferences to
-    /// an empty placeholder, which hashes paths with another key.
+    /// The lookup depends on this registry's hash key, so it is valid only for this registry. Get
+    /// that from `Watches::get_or_create`, not from `Deref`, which may return a placeholder.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
         (self.wire_mode_beside(self.current_and_requested_kinds(path), kind), lookup)
     }
 
+    /// Returns the kinds of watches that the path has once all queued requests have succeeded.
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // The server sets abandoned watches too, but only a persistent one can be a carrier.
+            // The server still sets an abandoned persistent watch, so it counts as a carrier.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
                 kinds.insert(watch.requested_kind());
             }
@@ -56,7 +59,7 @@ impl<W: Clone> Registry<W> {
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     pub(super) fn wire_mode_beside(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
-        // A server before 3.6 refuses the request for the carrier.
+        // The carrier may still be pending, and a server before 3.6 will refuse it.
         if !can_carry(kinds, kind) || self.persistent_unsupported {
             return WireMode::AsRequested;
         }
@@ -92,8 +95,10 @@ impl<W: Clone> Registry<W> {
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        // A child watch that is queued behind a recursive one is not carried, so it replaces the
-        // path's persistent watch. That watch then gets its events only through the recursive one.
+        // Suppose `/a` has a persistent watch, and a recursive and then a child watch are queued.
+        // The child watch has no carrier, so its read has the watch flag. It will replace the
+        // persistent watch in the server's separate table of child watches. The recursive watch is
+        // then the only source of the persistent watch's child events.
         let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
         is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
     }

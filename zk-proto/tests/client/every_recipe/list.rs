@@ -1,5 +1,8 @@
 //! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
 //! test that runs [`check`](super::check) on it. The recipes keep their nodes at or below `/a`.
+//!
+//! `check` subjects the recipe to failures, such as lost connections and restored backups. No
+//! handle may then wrongly report that it is held or up to date, and no future may hang.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -27,13 +30,15 @@ macro_rules! recipes {
 macro_rules! waiting_for_item {
     (|$client:ident| $queue:expr $(, $argument:expr)?) => {
         waiting(
-            // Block the recipe by emptying the queue, then wait on it, and then unblock it.
+            // Block: empty the queue.
             async |$client| {
                 ensure_path(&$client, "/a", None).await?;
                 while $queue.try_take().await?.is_some() {}
                 Ok(())
             },
+            // Wait.
             async |$client| discard_value($queue.take().await),
+            // Unblock.
             async |$client| discard_value($queue.put($($argument,)? b"item").await),
         )
     };
@@ -78,6 +83,7 @@ recipes! {
             // Keep `share` with the partition, because dropping it leaves the group.
             Ok((share.next().await?, share))
         },
+        // A member owns a partition by holding this lock.
         async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
     );
     work_queue: work_queue_with(|queue| queue);
@@ -214,7 +220,8 @@ recipes! {
         async |client| discard_value(delete_recursive(&client, "/a").await),
         async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
-            // Enter as a Curator client does: the last member creates `ready`.
+            // Enter as a Curator client does: the last member creates `ready`. If the waiter has no
+            // node yet, it will be the last one itself.
             client.create("/a/other", b"").parents().await?;
             if client.get_children("/a").await?.0.len() == 2 {
                 client.create("/a/ready", b"").await?;
@@ -265,7 +272,8 @@ recipes! {
         children_of_a,
     );
 
-    // Other calls. With `calls(handle, call)`, each call of a test uses the same handle.
+    // Other calls, which finish without help from another client (`OneShot`).
+    // With `calls(handle, call)`, each call of a test uses the same handle.
     id_allocator: Recipe::OneShot(increasing_id_calls);
     releases: Recipe::OneShot(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
@@ -388,7 +396,7 @@ async fn create_protected_and_delete(client: &Client) -> Fallible {
         Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
         created => created?.0,
     };
-    // The node is the caller's, so the caller retries a refused deletion.
+    // No recipe cleans up this node, so retry if an injected fault refuses the deletion.
     match delete_recursive(client, &path).await {
         Ok(_) => Ok(()),
         Err(_) => discard_value(delete_recursive(client, &path).await),
@@ -406,6 +414,7 @@ async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
         _ = walked?.node?;
         count += 1;
     }
+    // `/a` and `/a/b`. `/a/c` was deleted with the first tree.
     assert_eq!(count, 2);
     Ok(())
 }

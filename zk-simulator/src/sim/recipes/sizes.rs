@@ -27,7 +27,7 @@ const ROOT: &str = "/sizes";
 const LARGE: usize = 1_000_000;
 const OTHER_SIZES: [usize; 8] = [0, 0, 1, 20, 100, 100, 5_000, 70_000];
 
-/// The maximum node size that clients declare, to enable batched reads.
+/// The maximum node size that clients pass to `with_small_nodes`, which enables batched reads.
 const DECLARED_NODE_SIZE: usize = 70_000;
 
 /// More large nodes than fit the budget of one reply, which is 17 MiB.
@@ -42,7 +42,7 @@ const LARGE_ACL_NODES: usize = 200;
 /// How many long identities the client of `create_with_large_acls` authenticates with.
 const IDENTITIES: usize = 30;
 
-/// The data of every node is the beginning of this.
+/// The data of every node is a prefix of this arbitrary pattern.
 static DATA: LazyLock<Bytes> = LazyLock::new(|| (0..=250).cycle().take(LARGE).collect());
 
 /// Many reads and writes of nodes of all sizes.
@@ -94,7 +94,8 @@ struct Nodes {
 
 impl Script for Nodes {
     const CHECK: &'static str = "reads";
-    // The order checks include writes whose replies were lost, so none of them may be applied late.
+    // Tells the simulator never to commit a write after later requests of its session. The order
+    // checks include writes whose replies were lost, and would blame such a delay on the client.
     const LATE_WRITES: LateWrites = LateWrites::Never;
 
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
@@ -105,15 +106,18 @@ impl Script for Nodes {
             }
         }
         let mut limits = Limits::default();
-        // Some clients accept a single `LARGE` node, but not a batch of five.
+        // Cover replies that are too large for the client: 4 MiB is enough for a single `LARGE`
+        // node, but not for a batch of five.
         let low_reply_limit = 4 << 20;
         limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
     }
 
     fn start(mut worker: Worker<Self>) {
-        // `LARGE` nodes exceed the declared size. But the declared sizes of a batch add up to at
-        // most one large node. That allows about 15 reads, so even 15 MB stay within the budget.
+        // Two in three clients batch their reads. The size that they declare is wrong for `LARGE`
+        // nodes, but the budget still holds. A client plans for 1 MiB per batch, which at 70 kB per
+        // node is at most 15 reads. Even if all those nodes are `LARGE`, the reply has only 15 MB,
+        // and the budget is 17 MiB.
         if !worker.once_in(3) {
             worker.task.client = worker.client.with_small_nodes(DECLARED_NODE_SIZE);
         }
@@ -145,11 +149,15 @@ impl Worker<Nodes> {
             }
             let _hang_guard = self.detect_hang(format!("step {step}"));
             self.create_missing_nodes().await;
-            match self.below(4) {
-                _ if step == 0 && has_many_identities(&self.process) => self.create_with_large_acls().await,
-                0 => self.walk().await,
-                1 => self.cache().await,
-                _ => self.read_and_write().await,
+            let activity = self.below(4);
+            if step == 0 && has_many_identities(&self.process) {
+                self.create_with_large_acls().await;
+            } else {
+                match activity {
+                    0 => self.walk().await,
+                    1 => self.cache().await,
+                    _ => self.read_and_write().await,
+                }
             }
             self.write_batched(step).await;
         }
@@ -257,6 +265,7 @@ impl Worker<Nodes> {
 
     async fn cache(&self) {
         let cache = TreeCache::new(&self.client, ROOT).expect("the path is valid");
+        // Stop waiting for the cache when the run begins to wind down, in the phase `Settling`.
         if let Some(Ok(view)) = until_phase(&self.process, Phase::Settling, cache.synced()).await {
             view.iter().for_each(|(path, node)| self.check_was_committed(path, &node.data, &node.stat));
             self.count("cached");

@@ -73,6 +73,8 @@ fn all_libraries_list_the_same_contenders() {
     assert_eq!(queue.len(), 2);
     // `curator` is blocked in its acquire, so ask a new peer.
     assert_eq!(context.curator().request("lock contenders /lock"), queue.join(" "));
+    // By default, kazoo does not recognize these two nodes, which have Curator's layout. With the
+    // extra pattern `lock-`, it does, so its attempt fails.
     assert_eq!(kazoo.request("lock contenders /lock"), "", "kazoo counts its own only");
     assert_eq!(kazoo.request("lock try /lock kazoo lock-"), "no");
     assert_eq!(contenders(&client), queue, "kazoo has cleaned up");
@@ -94,6 +96,8 @@ fn our_client_and_curator_revoke_each_others_locks() {
     let curator = context.curator();
     let other = context.curator();
 
+    // Revoking asks a holder to release its lock. `revocable` makes Curator listen for such a
+    // request, and `revoked` waits for one.
     curator.request("lock revocable /lock");
     curator.request("lock acquire /lock");
     let revoked = curator.start_request("lock revoked /lock");
@@ -102,6 +106,7 @@ fn our_client_and_curator_revoke_each_others_locks() {
     curator.request("lock release /lock");
 
     let held = block_on(lock(&client, LockLayout::Curator).acquire()).unwrap();
+    // The other direction: `node revoke` calls Curator's `Revoker` on our node.
     other.request(&format!("node revoke {}", held.path()));
     block_on(held.revoked());
 }
@@ -125,6 +130,8 @@ fn an_election_of_another_library_is_a_lock() {
     kazoo.request("election resign /lock");
     let held = waiting.finish();
 
+    // Curator ignores `held`, whose node has kazoo's layout (see `waits_for`). So this half checks
+    // only that our next contender waits for Curator's leader, even after `held` is released.
     let curator = context.curator();
     curator.request("selector stand /lock curator");
     wait_for_contenders(2);
@@ -283,7 +290,8 @@ fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
         // own.
         Ours(_) | KazooWithPattern => true,
         // kazoo's names have `__lock__` instead of `lock-`, so these two find no sequence number in
-        // them. Curator then compares the whole name, which sorts after a zero-padded number.
+        // them. Curator then compares the whole name, which sorts after its own zero-padded number.
+        // It therefore takes the holder for a later contender, and does not wait.
         Curator | KazooAsCurator => {
             matches!(holder, Curator | KazooAsCurator | Ours(LockLayout::Curator | LockLayout::GoZookeeper))
         }

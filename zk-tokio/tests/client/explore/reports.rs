@@ -1,6 +1,7 @@
 //! What counts as a failure, and how `explore` reports it.
 //!
-//! A run's name, such as `c1r2-lost`, gives the client, the request and the injected fault.
+//! A run's name, such as `c1r2-lost`, gives the client, the request and the injected fault. `cut`
+//! breaks the connection before the server gets the request, and `lost` loses the reply.
 //!
 //! `explore` reruns a test once for each fault at each request. The *steps* in a report are the
 //! requests and reconnects of the failed run.
@@ -160,6 +161,7 @@ fn tests_that_never_end_are_reported_with_the_likely_cause() {
     });
 
     assert!(retrying.contains("c1r1-lost") && retrying.contains("a loop may retry or poll for ever"));
+    // The report omits most of the retries.
     assert!(retrying.lines().count() < 50);
 }
 
@@ -301,6 +303,7 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
 
     // Of more than 100 steps, most are omitted. The lock's name is shortened too.
     assert!(report.contains(" steps …\n") && report.lines().count() < 25);
+    // The report shows only the length of the data.
     assert!(report.contains("getData /password") && report.contains("7 bytes") && !report.contains("hunter2"));
     assert!(report.contains("…-lock-0000000000"));
 }

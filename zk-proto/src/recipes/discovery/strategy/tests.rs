@@ -1,4 +1,4 @@
-//! Unit tests of `recipes::discovery::strategy`.
+//! Tests the strategies by which a service provider picks an instance for each request.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn sticky_keeps_its_instance_until_that_is_gone_or_has_registered_again() {
     let id = first[0].clone();
     assert_eq!(picks(Strategy::Sticky, &["x", "y", &id], &[None], &mut state), [id.as_str()]);
 
-    // The same id with another zxid forces a random pick, and 0 selects the first instance.
+    // The same id with another zxid forces a random pick. The generator `|| 0` selects `other`.
     let again = DiscoveredInstance::of(ServiceInstance::new("svc", &id), Zxid(9_999));
     let other = DiscoveredInstance::of(ServiceInstance::new("svc", "other"), Zxid(1));
     pick(Strategy::Sticky, &[&other, &again], None, &mut state, || 0);
@@ -90,6 +90,7 @@ fn with_hashing_only_the_keys_of_a_removed_instance_move() {
     }
 }
 
+/// Clients of different versions must send a key to the same instance.
 #[test]
 fn the_hash_never_changes() {
     assert_eq!(hash(b"key", b"id"), 0xE1C0_F68D_B4BB_7292);

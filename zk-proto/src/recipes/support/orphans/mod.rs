@@ -2,8 +2,8 @@
 //!
 //! The sessions in a backup are alive again after the restore. A lock that was released since is
 //! then held again, by a node that no guard owns. A client is not notified of a restore, and a
-//! single server does not even begin a new epoch. So the client looks for orphans after each
-//! reconnect, if recipes have released nodes in this session.
+//! single server does not even begin a new epoch. So the client finds and deletes orphans after
+//! each reconnect, if recipes have released nodes in this session.
 //!
 //! The program's own nodes must stay. If this client has resumed another process's session, so must
 //! that process's nodes. So the client keeps an in-memory record, the [`NodeLedger`], from which it
@@ -12,7 +12,8 @@
 //! 1. By its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of
 //!    `/lock` under this client's secret key. This takes no memory per released node.
 //! 2. By its data. A work queue's *claim*, the node that reserves an item, stores such a GUID.
-//! 3. By its path or path prefix (a [`Place`]), if its `czxid` is in the range recorded for it.
+//! 3. If it has no GUID: by its path or path prefix (a [`Place`]), and the range of `czxid`s that
+//!    the ledger has recorded for that place.
 
 mod search;
 
@@ -26,8 +27,8 @@ use crate::{
     path,
 };
 
-/// Returns a unique name for an [`OwnNode`](super::protected::OwnNode) below `parent`, or for its
-/// data. A node of this session with such a name counts as an orphan unless a guard owns it.
+/// Returns a tagged GUID for the name or data of an [`OwnNode`](super::protected::OwnNode) below
+/// `parent`. A node of this session with such a GUID counts as an orphan unless a guard owns it.
 pub(crate) fn new_node_guid(client: &Client, session: SessionId, parent: &str) -> Guid {
     // The first call generates the random key. `Guid::new` calls the client, so it must run outside
     // `with_ledger`, which holds the client's lock.
@@ -50,6 +51,7 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
 /// name or data. Returns `None` if it has no tag.
 pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
+    // A guard registers before its create, when the sequence number is still unknown.
     let tagged_name = client.with_ledger(|ledger| {
         enable_orphan_search(ledger);
         truncate_after_tag(ledger, &path, name)

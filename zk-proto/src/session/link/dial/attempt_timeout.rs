@@ -30,12 +30,12 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn attempt_timeout(&self) -> Duration {
         let rounds = self.completed_rounds();
         if self.config.link_timeout.is_some() {
-            // The program has set a fixed limit, which replaces the ordinary one in every round.
+            // The program has fixed the ordinary limit. The session's state must not alter it.
             return self.ordinary_attempt_timeout(rounds);
         }
         let Some(identity) = &self.identity else {
-            // There is no session to resume. If a server was slow to report the last one's expiry,
-            // it will be as slow to begin the next. Allow 50 % more than it took.
+            // There is no session to resume. Allow 50 % more than the last handshake took: a server
+            // that was slow to report an expiry will be as slow to begin a new session.
             let last_connect_duration = self.liveness.connect_time();
             let minimum = (last_connect_duration * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
@@ -68,8 +68,8 @@ impl<T, W: Clone> Session<T, W> {
         share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// A restarted ensemble keeps old sessions for one more session timeout. A round must fit into
-    /// that time, which leaves room for only one long attempt: that of the favoured server.
+    /// The session may have survived if the whole ensemble was down: a restart gives it a new
+    /// timeout. A round must fit into that time, which leaves room for only one long attempt.
     fn attempt_timeout_after_expiry(&self, negotiated_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let rounds = self.completed_rounds();
@@ -92,9 +92,9 @@ impl<T, W: Clone> Session<T, W> {
         position_in_round == cycle % servers || is_only_silent_server
     }
 
-    /// Makes the next attempt a long one if the session's time ran out in the round that just
-    /// ended, and no server answered. Attempts were short until now, so the servers may only be
-    /// slow.
+    /// Called between two rounds. While the session had time left, all attempts were short, so
+    /// silent servers may only be slow. If all are silent and that time has just run out, this
+    /// makes the next attempt a long one.
     pub(super) fn allow_for_slow_servers(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
@@ -103,11 +103,12 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Advances `dials`, which determines both the round and the favoured server.
+    /// Skips ahead in the schedule of time limits, in which `dials` is the current position.
     ///
-    /// The next dial is the first of a round, so it needs a cycle that favours the first server.
-    /// With three servers, those begin at rounds 0, 12, 24 and so on. Within the cycle,
-    /// `long_round` picks the round with twice the base time, or four times for a single server.
+    /// Only a favoured server gets a long attempt, and the first server is dialled next. With three
+    /// servers, the cycles that favour it begin at rounds 0, 12, 24 and so on. So round 5 becomes
+    /// round 13, which has twice the base time. A single server delays no other, and gets four
+    /// times the base time.
     fn skip_to_long_round(&mut self) {
         let servers = self.rotation.len();
         let next_round = self.dials as usize / servers;

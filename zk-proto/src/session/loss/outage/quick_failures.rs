@@ -23,7 +23,8 @@ impl Outage<'_> {
         if !is_dominant {
             return None;
         }
-        // If the client is back and some server never failed, the errors prove nothing about it.
+        // A server that never failed may have been reachable all along, so the errors do not
+        // explain the outage. Report why the original connection broke instead.
         if self.has_reconnected && !self.has_tried_all_servers() {
             return Some(self.blame_lost_connection());
         }
@@ -32,9 +33,9 @@ impl Outage<'_> {
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
-        // With two of three servers down, each round of attempts has two refusals and one close.
-        // Require about one close per round, because a single close may only be from a shutdown.
-        // There were roughly `refusals / server_count` rounds.
+        // With two of three servers down, each round of attempts has two refusals, and one close
+        // from the leaderless survivor. A single close may only be from a shutdown, so require
+        // about one per round: `closed >= refusals / server_count`.
         let closed = self.closed_count();
         let closes_each_round = closed > 0 && closed * self.lost.server_count >= self.count(Obstacle::Refused);
         if !closes_each_round {
@@ -69,7 +70,8 @@ impl Outage<'_> {
             ServerStatus::NoLeader => true,
             // Even a server without a leader answers `srvr`.
             ServerStatus::Closed => false,
-            // The election may just have ended. Then the server closes no further connection.
+            // The server has a leader now. A missing leader explains closes before the probe, but a
+            // later close must have another cause.
             ServerStatus::Serving | ServerStatus::Behind => {
                 let mut closed = self.failed_with(Obstacle::Closed);
                 !closed.any(|dials| dials.server.same_place(probe.server) && dials.at > probe.at)

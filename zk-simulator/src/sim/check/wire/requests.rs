@@ -27,6 +27,7 @@ impl ConnectionChecker {
             Stage::Open(session) => self.check_operation(session, frame, clients, recorder),
             Stage::FourLetterWord => Ok(()),
             Stage::Connecting(_) => Err(self.violation("writes a request before its connect request was answered")),
+            // The client has seen that a reply is missing, so it must close this connection.
             Stage::OutOfOrder => Err(self.violation("writes a request on a connection whose replies are out of order")),
             Stage::Refused => Err(self.violation("writes a request behind the end of its session")),
         }
@@ -113,9 +114,12 @@ impl ConnectionChecker {
         Ok(())
     }
 
-    /// Checks `since`, the zxid in a `setWatches` request. It must not be newer than what the
-    /// client has seen. Before the application's first request, it must not be too old either,
-    /// or the server would report changes again.
+    /// Checks `since`, the zxid after which a `setWatches` asks for changes. If it is newer than
+    /// what the client has seen, events are lost. If it is too old, they are reported twice.
+    ///
+    /// The lower bound applies only to the watches restored after a reconnect, which precede the
+    /// application's first request. Later, the client also uses `setWatches` for single watches,
+    /// with zxids such as a node's `pzxid`, which can be arbitrarily old.
     fn check_set_watches(&self, since: Zxid, last_reply_zxid: Zxid) -> Result<(), Violation> {
         let received = last_reply_zxid.max(self.connect_request_zxid);
         if since > received {

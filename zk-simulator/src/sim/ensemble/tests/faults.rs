@@ -66,6 +66,7 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
 
     harness.ensemble.change_leader(harness.now);
 
+    // The commit needed another 100 ms to get back to the fast follower.
     assert_eq!(harness.frames(early), vec![], "neither is answered");
     assert_eq!(harness.frames(late), vec![], "neither is answered");
     assert!(harness.is_dropped(early) && harness.is_dropped(late));
@@ -174,6 +175,7 @@ fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
     // It still answers a ping (`call` asserts a reply), but a write cannot reach the leader.
     harness.call(client, OpCode::Ping, &NO_BODY);
     harness.send(client, OpCode::SetData, &set("/a", "lost"));
+    // This completes the sync limit of 2.5 s.
     harness.advance(Duration::from_millis(500));
 
     assert!(harness.is_dropped(client) && harness.frames(client).is_empty());
@@ -336,6 +338,7 @@ fn four_letter_words_show_whether_a_server_has_a_leader() {
     ];
     for Case { is_serving, word, expected } in cases {
         if !is_serving {
+            // Begins an election, during which no server has a leader.
             harness.ensemble.change_leader(harness.now);
         }
         let client = harness.dial(0).unwrap();

@@ -1,11 +1,11 @@
-//! The reads that follow the create of a *claim*, the node that reserves a queue's entry.
+//! The reads that follow the transaction that creates a *claim*, the node that reserves an entry.
 //!
 //! The worker needs the entry's item, and the claim's `czxid`. At first, it can recognize its claim
 //! only by the unique *token* in the node's data. But other clients can change data. So the guard
 //! ([`OwnNode`]), which deletes the claim when dropped, uses the `czxid` once that is known.
 //!
-//! The [`Strategy`] says when the entry is read: before the claim, right behind it, or after it has
-//! succeeded.
+//! The [`Strategy`] says when the entry is read: before the transaction (`ReadFirstAndCount`),
+//! while it is in flight (`PipelineRead`), or after its reply (`ReadAfterWinning`).
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode, Strategy};
 use crate::{
@@ -40,8 +40,8 @@ impl ClaimTarget<'_> {
     /// Reads the claim's zxid, and with `PipelineRead` the entry. The server executes the
     /// requests of a session in order, so these reads see a claim that was sent just before them.
     ///
-    /// `ReadFirstAndCount` needs neither read. It has the item, and its transaction writes the
-    /// entry back to count claims in the entry's version. That write returns the zxid.
+    /// `ReadFirstAndCount` needs neither read. It has the item, and its transaction rewrites the
+    /// entry, whose version thus counts the attempts to process it. That write returns the zxid.
     pub(super) async fn read_back(&self) -> ReadBack {
         let reads_entry = match self.strategy {
             Strategy::PipelineRead => true,
