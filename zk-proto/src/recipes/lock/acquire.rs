@@ -51,10 +51,11 @@ impl LockGuard {
     /// Guards a node that has reached the front of a lock's queue.
     pub(crate) fn new(acquired: impl Into<Acquired>, naming: NamingRules) -> Self {
         let acquired = acquired.into();
-        let number = (naming.parse)(acquired.own.name()).map(|own| own.number);
-        let holder_limit = Some(naming.into());
+        let sequence_number = (naming.parse)(acquired.own.name()).map(|own| own.number);
+        // No node that `naming` counts as blocking may be ahead of this one.
+        let holder_limit = Some(HolderLimit::from(naming));
         let mut guard = Self::start_tracking(acquired, holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
-        guard.number = number;
+        guard.number = sequence_number;
         guard.log_acquired();
         guard
     }
@@ -71,8 +72,8 @@ impl LockGuard {
     /// Guards the node of an election's leader. Unlike other guards, it is held again if a session
     /// that was presumed lost turns out to have survived.
     pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
-        // A candidate leads only once it has read its own node. A watch proves such a read. Without
-        // one, the guard promises nothing beyond the present moment.
+        // A candidate leads only once a read has shown that its node still exists. `watch` is set
+        // if the acquire made that read. Otherwise the guard is in doubt until the task makes it.
         let status = match acquired.watch {
             Some(_) => LockStatus::Held,
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
@@ -87,7 +88,8 @@ impl LockGuard {
         status: LockStatus,
         policy: AfterPresumedLoss,
     ) -> Self {
-        let (state, watch) = initial_state(&own, watch.map(|watch| *watch), status, policy);
+        let unboxed_watch = watch.map(|watch| *watch);
+        let (state, watch) = initial_state(&own, unboxed_watch, status, policy);
         let (publisher, shared) = status_channel(own.client(), state);
         own.client().spawn(|client| Tracker::new(client, &own, holder_limit, publisher).run(watch));
         Self { shared, own: Some(own), number: None }
@@ -109,8 +111,10 @@ fn initial_state(
     mut status: LockStatus,
     policy: AfterPresumedLoss,
 ) -> (SharedState, Option<OwnWatch>) {
+    // Replies confirm that the session is alive. After too long without one, it may have expired.
+    // That is a *lapse*, which the client records so that its guards report a loss.
     let may_have_expired = own.client().is_confirmation_too_old();
-    // Records a *lapse* only if the session has gone unconfirmed for too long.
+    // Records nothing unless a lapse is due.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     let is_disconnected = validity.connection.is_none();
@@ -121,6 +125,7 @@ fn initial_state(
         status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
     }
 
+    // Another client asks for a release by writing this marker to the node.
     let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
     let usable_watch = watch.filter(|_| !may_have_expired);
     let state = SharedState {
@@ -128,7 +133,7 @@ fn initial_state(
         policy,
         session: own.session(),
         confirmed_connection: validity.connection,
-        // Outages from before the session's latest confirmation do not affect this guard.
+        // The session has survived any lapse from before its latest confirmation.
         ignore_lapses_before: validity.confirmed,
         is_revoked,
         is_abandoned: false,

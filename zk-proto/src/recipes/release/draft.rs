@@ -50,6 +50,7 @@ pub(super) struct Draft<'a> {
     marker: OwnNode,
 }
 
+/// The outcome of an attempt to publish a draft.
 pub(super) struct DraftAttempt<'a> {
     pub(super) result: WriteAttempt,
     /// The complete draft, if publishing it met a conflict. A retry can reuse it.
@@ -92,13 +93,15 @@ impl<'a> Draft<'a> {
             release_write: ReleaseWrite::Publish,
             session: Some(self.marker.session()),
         };
+        // Sets the pointer in one transaction with `ops`.
         let switched = self.store.switch(retries, &switch, &ops).await;
         let result = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match result {
             WriteAttempt::Conflict => return Ok(DraftAttempt { result, unpublished: Some(self) }),
             // The transaction has deleted the marker, so its guard has nothing left to do.
             WriteAttempt::Applied(()) => self.marker.forget(),
-            _ => {}
+            // Dropping the draft deletes its marker, so that it can be flagged if it is incomplete.
+            WriteAttempt::Retry | WriteAttempt::TimedOut | WriteAttempt::Unknown => {}
         }
         Ok(DraftAttempt { result, unpublished: None })
     }
@@ -116,10 +119,10 @@ impl<'a> Draft<'a> {
         // `create_parents` runs only if the transaction finds a parent missing.
         with_parents(create_parents, || self.run_exactly_once(first_ops(), &self.path)).await?;
         for batch in batches {
-            let Some((first, _)) = batch.first() else { continue };
+            let Some((first_path, _)) = batch.first() else { continue };
             let check = Op::Check { path: &self.path, version: UNFLAGGED_VERSION };
             let ops = core::iter::once(check).chain(batch.iter().map(|node| store.create_setting_op(node))).collect();
-            self.run_exactly_once(ops, first).await?;
+            self.run_exactly_once(ops, first_path).await?;
         }
         Ok(())
     }
@@ -128,6 +131,7 @@ impl<'a> Draft<'a> {
     async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
         let client = &self.store.client;
         let session = self.marker.session();
+        // Both closures return `Some` if the transaction was applied.
         let write = || async {
             let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
             multi.in_session(session).await.map(|_| Some(()))

@@ -2,6 +2,9 @@
 //!
 //! `Client::valid_until` is the time before which the session cannot have expired, and replies
 //! extend it. The checks run for each recipe with one holder at a time, such as a lock.
+//!
+//! Only the ensemble's leader keeps a session alive, yet a server can answer reads without it. So a
+//! holder's client sends a `sync`, which needs the leader, every eighth of the timeout (7.5 s).
 
 use zk_testing::size::sized;
 
@@ -13,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn check(recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
-    // `sized` returns its second argument in a full test run, and otherwise its first.
+    // Each number of polls stops the acquire at another request. `sized` returns its second
+    // argument in a full test run, and otherwise its first.
     for polls in (1..8).step_by(sized(4, 1)) {
         run(async |env| check_expiry_during_acquire(&env, recipe, polls).await);
     }
@@ -41,6 +45,7 @@ async fn check_expiry_during_acquire(env: &TestEnv, recipe: &Exclusive, polls: u
     env.wait_for_retries().await;
 
     if let Some(Ok(holder)) = poll_once(&mut acquiring).await {
+        // A guard may be held only if the acquire has created a new node in the next session.
         if holder.reports_held() {
             assert!(env.ephemerals().contains(&holder.node()), "after {polls} polls");
         }
@@ -54,8 +59,7 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();
     env.sleep_ms(fault_delay_ms).await;
-    // A holder's client tests for a leader with a periodic `sync`. Only the reads before the next
-    // one may extend the validity.
+    // Only the reads before the next `sync` may extend the validity.
     let sync_interval = TIMEOUT / 8;
     // The guard's safety margin is a quarter of the timeout, so a reply counts for the rest.
     let validity_per_reply = TIMEOUT * 3 / 4;
@@ -92,6 +96,7 @@ async fn check_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
     throttle_syncs_for(env, 55_000).await;
     assert!(!is_valid());
     env.sleep_ms(60_000).await;
+    // Only the session is checked: the lapse may have ended the guard for good.
     assert!(is_valid(), "replies extend the validity again");
 }
 

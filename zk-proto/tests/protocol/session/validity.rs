@@ -54,6 +54,7 @@ fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     let before = validity_of(&pair);
     pair.advance(5 * SECOND);
 
+    // The zxids in this test's frames (7, 0 and 9) do not matter.
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 7));
     assert_eq!(validity_of(&pair), before, "an event");
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'x').unwrap());
@@ -127,7 +128,8 @@ fn the_margin_can_be_chosen() {
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
         // 2.5 s above the default.
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
-        // On an open connection, the margin is capped at half the timeout: 7.5 s above the default.
+        // This margin leaves no validity at all. But for leaving a silent server, it counts as at
+        // most half the timeout: 15 s, which is 7.5 s above the default.
         Case { margin_secs: 60, valid_secs: 0, disconnects_after_ms: 12_500 },
     ];
     for case in cases {
@@ -135,10 +137,11 @@ fn the_margin_can_be_chosen() {
         let Case { margin_secs, valid_secs, disconnects_after_ms } = case;
         let mut pair = Pair::connected_with(config_with(|config| config.validity_margin = Some(margin_secs * SECOND)));
         assert_eq!(validity_of(&pair), pair.now + valid_secs * SECOND);
-        for _ in 0..disconnects_after_ms / 500 {
+        let step_ms: u32 = 500;
+        for _ in 0..disconnects_after_ms / step_ms {
             assert!(matches!(pair.session().state(), State::Connected { .. }));
             pair.flush();
-            pair.advance(SECOND / 2);
+            pair.advance(Duration::from_millis(u64::from(step_ms)));
         }
         assert!(!matches!(pair.session().state(), State::Connected { .. }), "a silent server is left");
     }
@@ -168,11 +171,14 @@ fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
     assert_eq!(pair.take_events(), ["Connected resumed"]);
 }
 
+/// By default, only a server can declare the session expired. If the whole ensemble was down, the
+/// session may have survived.
 #[test]
 fn an_outage_of_ten_timeouts_ends_no_session() {
     let mut pair = Pair::connected();
     let end = pair.now + 300 * SECOND;
     while pair.now < end {
+        // Ends the connection in the first round, and fails a dial in each later one.
         pair.disconnect();
         pair.wait_for_dial();
     }
@@ -189,15 +195,15 @@ fn give_up_after_ends_the_session_during_an_outage() {
     let mut pair = Pair::connected_with(config_with(|config| config.give_up_after = Some(40 * SECOND)));
     pair.advance(5 * SECOND);
     pair.disconnect();
-    let lost = pair.now;
+    let disconnected_at = pair.now;
     while pair.session().state() != &State::Ended(End::Expired) {
-        assert!(pair.now < lost + 40 * SECOND);
+        assert!(pair.now < disconnected_at + 40 * SECOND);
         fail_pending_dial(&mut pair);
         let due = pair.session().poll_timeout().unwrap();
         pair.now = due;
         pair.run_timers();
     }
-    assert_eq!(pair.now, lost + 40 * SECOND);
+    assert_eq!(pair.now, disconnected_at + 40 * SECOND);
 }
 
 #[test]
@@ -225,6 +231,7 @@ fn an_earlier_timestamp_is_ignored() {
     assert_eq!(pair.session().poll_timeout(), ping_at);
     pair.submit(&GetData::new("/a"), 'a');
     let link = pair.link_id();
+    // Sends the read. Its bytes are not needed.
     pair.with_session(|session| session.poll_transmit(link, earlier).is_some());
     // The read counts as sent at 7 s and not at `earlier`, so it postpones the ping by 7 s.
     assert_eq!(pair.session().poll_timeout(), ping_at.map(|at| at + 7 * SECOND), "sent now, not then");

@@ -8,7 +8,7 @@ use super::*;
 
 const NOTE: &str = "zk: 1 ephemeral nodes were left out\n";
 
-/// Part of the message with which `import` refuses a file that contains an error of the export.
+/// `import` refuses a file that contains an error of the export. Its refusal has these very words.
 const EXPORT_FAILED: &str = "an error message";
 
 /// The script `data/joined-exports/make` wrote these files with earlier releases of `zk`, which are
@@ -36,7 +36,7 @@ fn the_joined_exports_of_each_release_are_imported() {
 }
 
 /// An export normally warns that an import does not restore data versions. Nearly every tree has
-/// such versions, so this note would make nearly every joined export invalid JSON.
+/// such versions, so this note would make nearly every joined export invalid JSON for other tools.
 #[test]
 fn joined_outputs_omit_the_advice_on_versions() {
     let (_server, zk) = in_memory();
@@ -111,6 +111,7 @@ fn data_that_looks_like_a_note_is_kept() {
 #[test]
 fn a_failed_truncated_or_ambiguous_export_is_refused() {
     let (server, zk) = in_memory();
+    // This ACL lacks the read permission, so the export of `/t` fails.
     zk.ok("create -p /t/unreadable --acl world:anyone:a");
 
     zk.run_in_bash("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &[EXPORT_FAILED]);

@@ -19,8 +19,8 @@ use crate::{Zxid, path, recipes::support::revision::Revision, record::Stat};
 pub struct CachedNode {
     /// The node's data. Empty if the data is null, or if the cache keeps no data.
     pub data: Bytes,
-    /// The node's `Stat` at the last read of its data. Creating or deleting a child does not update
-    /// this field.
+    /// The node's `Stat` when the cache first read this version of its data. Creating or deleting a
+    /// child does not update this field.
     pub stat: Stat,
 }
 
@@ -61,7 +61,7 @@ impl StoredNode {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChildListState {
-    /// The node's child counters when the list was requested.
+    /// The counters that came with the list, or else those from when it was requested.
     counters: ChildCounters,
     /// Whether the list for these `counters` was received and applied.
     is_applied: bool,
@@ -205,12 +205,12 @@ impl Nodes {
     /// Removes a node and all nodes below it. Returns them, children before their parents.
     pub(super) fn remove_tree(&mut self, path: &str) -> Vec<(Arc<str>, StoredNode)> {
         self.recent_parent = None;
-        let Some(first) = self.nodes.remove_entry(path) else { return Vec::new() };
+        let Some(root) = self.nodes.remove_entry(path) else { return Vec::new() };
         let DescendantRange { from, to } = DescendantRange::of(path);
         let range = (Bound::Excluded(&*from), Bound::Excluded(&*to));
         let below: Vec<Arc<str>> = self.nodes.range::<str, _>(range).rev().map(|(path, _)| path.clone()).collect();
         let below = below.iter().filter_map(|path| self.nodes.remove_entry(path));
-        below.chain([first]).collect()
+        below.chain([root]).collect()
     }
 }
 
@@ -259,6 +259,7 @@ mod tests {
     #[test]
     fn remove_tree_removes_the_deepest_nodes_first_and_keeps_siblings() {
         let mut nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a0"]);
+        // Caches `/a` in `recent_parent`, which the removal must clear.
         assert!(nodes.has_parent("/a/x"));
 
         let removed = nodes.remove_tree("/a");

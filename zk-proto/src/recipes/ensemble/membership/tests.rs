@@ -1,13 +1,21 @@
-//! Unit tests of `recipes::ensemble::membership`.
+//! Which servers a client uses as the ensemble's configuration changes.
+//!
+//! The *seeds* are the servers of the connect string, and the *members* are those of the current
+//! configuration. The client uses the members, and each seed that has never been a member, since
+//! that may be a load balancer.
+//!
+//! A seed also shows how to reach the members. If the seed is `a:30000` and the configuration lists
+//! `a:2181`, the client assumes that a proxy maps the ports, and uses 30000 for all members.
 
 use super::*;
 
-/// Returns the servers that a client with the connect string `given` uses after each
+/// Returns the servers that a client with the connect string `seeds` uses after each
 /// configuration, or `""` for a configuration that it ignores.
 ///
 /// A line is `server.N=host:quorum:election;plain;tls`. The last two are the client ports.
-fn followed<const N: usize>(given: &str, configs: [&str; N]) -> [String; N] {
-    let mut ensemble = Ensemble::new(given.parse().unwrap(), false);
+fn lists_after<const N: usize>(seeds: &str, configs: [&str; N]) -> [String; N] {
+    let has_tls = false;
+    let mut ensemble = Ensemble::new(seeds.parse().unwrap(), has_tls);
     configs.map(|config| ensemble.update(config).map(|servers| servers.to_string()).unwrap_or_default())
 }
 
@@ -17,9 +25,11 @@ fn the_list_follows_servers_that_join_and_leave() {
     let next = "server.2=zk2:2888:3888:observer;2181\nserver.3=[fd00::3]:2888:3888;[::]:2182\nversion=2";
 
     // Hosts match regardless of case, so `ZK1` is server 1, and leaves with it.
-    assert_eq!(followed("ZK1:2181,zk2", [config, next]), ["ZK1:2181,zk2:2181", "zk2:2181,[fd00::3]:2182"]);
+    assert_eq!(lists_after("ZK1:2181,zk2", [config, next]), ["ZK1:2181,zk2:2181", "zk2:2181,[fd00::3]:2182"]);
 }
 
+/// Each server has its own copy of the configuration, in which it may list itself under a local
+/// address. The client reads the copies of `a`, `b` and `c` in turn.
 #[test]
 fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
     struct Case<'a> {
@@ -33,9 +43,12 @@ fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
         format!("server.1={a}:1:2;2181\nserver.2={b}:1:2;2181\nserver.3={c}:1:2;2181\nversion={version}")
     };
     let cases = [
+        // Further copies of the same version can only add servers.
         Case { own: "0.0.0.0", versions: [0, 0, 0], expected: "a:2181,b:2181,c:2181" },
+        // A new version replaces the members, but one with a wildcard host keeps its known address.
         Case { own: "[::]", versions: [1, 2, 3], expected: "a:2181,b:2181,c:2181" },
-        // Not a wildcard, so it counts as one more address.
+        // `localhost` is not a wildcard, so it counts as one more address. The seed `a` stays at
+        // first because it has never been listed, and then because the second copy lists it.
         Case { own: "localhost", versions: [1, 1, 1], expected: "a:2181,b:2181,c:2181,localhost:2181" },
     ];
     for Case { own, versions, expected } in cases {
@@ -44,7 +57,7 @@ fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
             copy(["a", own, "c"], versions[1]),
             copy(["a", "b", own], versions[2]),
         ];
-        for list in followed("a,b,c", [&a, &b, &c]) {
+        for list in lists_after("a,b,c", [&a, &b, &c]) {
             assert_eq!(list, expected, "{own}");
         }
     }
@@ -55,30 +68,33 @@ fn an_outdated_version_is_ignored() {
     let old = "server.1=a:1:2;2181\nversion=1";
     let new = "server.2=b:1:2;2181\nversion=2";
 
-    assert_eq!(followed("a", [old, new, old, new]), ["a:2181", "b:2181", "", "b:2181"]);
+    // The second `old` is ignored. The second `new` is not, because it is the current version.
+    assert_eq!(lists_after("a", [old, new, old, new]), ["a:2181", "b:2181", "", "b:2181"]);
 }
 
 #[test]
 fn the_others_stay_when_the_only_given_server_leaves() {
     struct Case<'a> {
-        given: &'a str,
+        seeds: &'a str,
         lines: [&'a str; 3],
         expected: [&'a str; 2],
     }
     let one_host = ["server.1=h:1:2;2181\n", "server.2=h:3:4;2182\n", "server.3=h:5:6;2183\n"];
     let three_hosts = ["server.1=a:1:2;2181;2281\n", "server.2=b:1:2;2181;2281\n", "server.3=c:1:2;2181;2281\n"];
     let cases = [
-        Case { given: "h:2181", lines: one_host, expected: ["h:2182,h:2183", "h:2183"] },
-        // One port cannot reach three servers on one host. So the seed is no member, and stays.
-        Case { given: "h:30000", lines: one_host, expected: ["h:30000,h:2182,h:2183", "h:30000,h:2183"] },
-        // The seed is server 1. The choice of TLS ports, or of port 30000, outlasts it.
-        Case { given: "a:2281", lines: three_hosts, expected: ["b:2281,c:2281", "c:2281"] },
-        Case { given: "a:30000", lines: three_hosts, expected: ["b:30000,c:30000", "c:30000"] },
+        Case { seeds: "h:2181", lines: one_host, expected: ["h:2182,h:2183", "h:2183"] },
+        // A proxy cannot map one port to three servers on one host. So the seed is not a member,
+        // and stays in the list.
+        Case { seeds: "h:30000", lines: one_host, expected: ["h:30000,h:2182,h:2183", "h:30000,h:2183"] },
+        // The seed is server 1. After it has left, the client still uses the ports that it has
+        // inferred from it: the TLS ports, or the proxy's port 30000.
+        Case { seeds: "a:2281", lines: three_hosts, expected: ["b:2281,c:2281", "c:2281"] },
+        Case { seeds: "a:30000", lines: three_hosts, expected: ["b:30000,c:30000", "c:30000"] },
     ];
-    for Case { given, lines, expected } in cases {
+    for Case { seeds, lines, expected } in cases {
         // Server 1 leaves, then server 2. `expected` has the list after each of those changes.
-        let [_, rest @ ..] = followed(given, [&lines.concat(), &lines[1..].concat(), lines[2]]);
-        assert_eq!(rest, expected, "{given}");
+        let [_, rest @ ..] = lists_after(seeds, [&lines.concat(), &lines[1..].concat(), lines[2]]);
+        assert_eq!(rest, expected, "{seeds}");
     }
 }
 
@@ -87,22 +103,25 @@ fn names_that_are_not_in_the_configuration_stay_in_the_list() {
     let addresses = |last: u8| format!("server.1=10.0.0.{last}:2888:3888;2181\n");
     let configs = [&*addresses(1), &*addresses(2)];
 
-    let servers = followed("zk.default.svc:2181", configs);
+    let servers = lists_after("zk.default.svc:2181", configs);
 
     assert_eq!(servers, ["zk.default.svc:2181,10.0.0.1:2181", "zk.default.svc:2181,10.0.0.2:2181"]);
 }
 
 #[test]
 fn a_configuration_without_a_server_for_clients_changes_nothing() {
-    let configs = ["", "version=1", "server.1=zk1:2888:3888", "server.1=0.0.0.0:2888:3888;2181", "server.x=a:1:2;3"];
+    let no_client_port = "server.1=zk1:2888:3888";
+    let wildcard_host = "server.1=0.0.0.0:2888:3888;2181";
+    let invalid_server_number = "server.x=a:1:2;3";
+    let configs = ["", "version=1", no_client_port, wildcard_host, invalid_server_number];
 
-    assert_eq!(followed("elsewhere", configs), [""; 5]);
+    assert_eq!(lists_after("elsewhere", configs), [""; 5]);
 }
 
 #[test]
 fn a_client_with_tls_takes_no_plain_port_for_a_name_without_a_scheme() {
     struct Case<'a> {
-        given: &'a str,
+        seeds: &'a str,
         config: &'a str,
         expected: Option<&'a str>,
     }
@@ -111,23 +130,24 @@ fn a_client_with_tls_takes_no_plain_port_for_a_name_without_a_scheme() {
     let new = "server.1=zk1:2888:3888;2181;2281";
     let cases = [
         // Nothing shows that port 2181 speaks TLS.
-        Case { given: "balancer:443", config: old, expected: None },
-        Case { given: "balancer:443", config: new, expected: Some("balancer:443,zk1:2281") },
-        // Here the seed shows it.
-        Case { given: "zk1:2181", config: old, expected: Some("zk1:2181") },
+        Case { seeds: "balancer:443", config: old, expected: None },
+        Case { seeds: "balancer:443", config: new, expected: Some("balancer:443,zk1:2281") },
+        // The program itself has named this port for its TLS client, so the port must speak TLS.
+        Case { seeds: "zk1:2181", config: old, expected: Some("zk1:2181") },
         // `tcp://` opts out of TLS.
-        Case { given: "tcp://balancer:80", config: new, expected: Some("tcp://balancer:80,tcp://zk1:2181") },
+        Case { seeds: "tcp://balancer:80", config: new, expected: Some("tcp://balancer:80,tcp://zk1:2181") },
     ];
-    for Case { given, config, expected } in cases {
-        let servers = Ensemble::new(given.parse().unwrap(), true).update(config);
-        assert_eq!(servers.map(|servers| servers.to_string()).as_deref(), expected, "{given}");
+    for Case { seeds, config, expected } in cases {
+        let has_tls = true;
+        let servers = Ensemble::new(seeds.parse().unwrap(), has_tls).update(config);
+        assert_eq!(servers.map(|servers| servers.to_string()).as_deref(), expected, "{seeds}");
     }
 }
 
 #[test]
 fn ports_are_those_that_clients_use() {
     struct Case<'a> {
-        given: &'a str,
+        seeds: &'a str,
         config: &'a str,
         expected: &'a str,
     }
@@ -137,26 +157,27 @@ fn ports_are_those_that_clients_use() {
     let cases = [
         // A member's host with an unlisted port means that a proxy maps the ports. A member
         // gets the port of its own seed, or else the one that all seeds share.
-        Case { given: "zk1:30000", config: old, expected: "zk1:30000,zk2:30000" },
-        Case { given: "zk1:30001,zk2:30002", config: old, expected: "zk1:30001,zk2:30002" },
+        Case { seeds: "zk1:30000", config: old, expected: "zk1:30000,zk2:30000" },
+        Case { seeds: "zk1:30001,zk2:30002", config: old, expected: "zk1:30001,zk2:30002" },
         // Members inherit the scheme too.
-        Case { given: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
-        Case { given: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
-        // With mixed seeds, the TLS one decides for all members.
+        Case { seeds: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
+        Case { seeds: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
+        // With mixed seeds, the TLS one decides for all members, so server 1 is `zk1:2281`. The
+        // plain seed then matches no member, and stays as well.
         Case {
-            given: "tcp://zk1:2181,tls://zk2:2281",
+            seeds: "tcp://zk1:2181,tls://zk2:2281",
             config: old,
             expected: "tcp://zk1:2181,tls://zk2:2281,tls://zk1:2281",
         },
         // No member has a known TLS port.
-        Case { given: "tls://balancer:443", config: old, expected: "" },
+        Case { seeds: "tls://balancer:443", config: old, expected: "" },
         // A seed with a listed TLS port, or with `tls://`, selects the TLS ports.
-        Case { given: "zk1:2281", config: new, expected: "zk1:2281,zk2:2281" },
-        Case { given: "tls://balancer:443", config: new, expected: "tls://balancer:443,tls://zk1:2281,tls://zk2:2281" },
+        Case { seeds: "zk1:2281", config: new, expected: "zk1:2281,zk2:2281" },
+        Case { seeds: "tls://balancer:443", config: new, expected: "tls://balancer:443,tls://zk1:2281,tls://zk2:2281" },
         // A listed plain port selects the plain ports, which leaves out `zk2`.
-        Case { given: "zk1:2181", config: new, expected: "zk1:2181" },
+        Case { seeds: "zk1:2181", config: new, expected: "zk1:2181" },
     ];
-    for Case { given, config, expected } in cases {
-        assert_eq!(followed(given, [config]), [expected], "{given}");
+    for Case { seeds, config, expected } in cases {
+        assert_eq!(lists_after(seeds, [config]), [expected], "{seeds}");
     }
 }

@@ -18,7 +18,8 @@ pub(super) struct NodeToRemove {
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
-    /// Knows how long a stalled server may still apply a lost delete of this job.
+    /// Knows how long a stalled server may still apply a lost delete of this job. Such a delete
+    /// would remove the next node at this path.
     tracker: LateWriteTracker,
 }
 
@@ -36,7 +37,7 @@ impl Removable for NodeToRemove {
         self.context.path.to_string()
     }
 
-    /// Uses the client and the session in `context`.
+    /// Ignores the arguments, because `context` has its own client and session.
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.known_path == KnownPath::Full {
             // Another session may have reused the path, so check the owner.

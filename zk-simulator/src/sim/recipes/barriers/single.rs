@@ -1,7 +1,8 @@
 //! The workload of single [`Barrier`]s, which some clients set and remove while others wait.
 //!
-//! A barrier node must not reappear after its removal, so only a `set` in progress may create it.
-//! The one exception is a *late write*:
+//! A barrier node must not reappear after its removal, so only an *unresolved* `set` may create it.
+//! A `set` is unresolved until it, or a later call of its client for that barrier, succeeds. The
+//! one exception is a *late write*:
 //!
 //! 1. The create of a `set` is stuck in a stalled server.
 //! 2. The `set` is cancelled or fails, and the session makes further calls.
@@ -36,7 +37,7 @@ pub(super) struct Setter {
     late_write_session: Cell<Option<SessionId>>,
 }
 
-/// Checks that a `set` in progress, or the late write of a cancelled one, explains a new barrier.
+/// Checks that an unresolved `set`, or the late write of a cancelled one, explains a new barrier.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = author_of(oracle, *zxid);
@@ -83,8 +84,8 @@ impl Worker<BarrierScript> {
             0..=2 => self.set(setter, &barrier, NO_POLL_LIMIT).await,
             3..=4 => self.remove(setter, &barrier).await,
             5 => {
-                let max_polls = self.below(6);
-                self.set(setter, &barrier, max_polls).await;
+                let polls_before_cancel = self.below(6);
+                self.set(setter, &barrier, polls_before_cancel).await;
             }
             _ => _ = self.client.set_data(setter.path, b"boo").await,
         }
@@ -125,11 +126,11 @@ impl Worker<BarrierScript> {
         let old_node_remains = self.czxid_of(setter.path).is_some_and(|created| created <= zxid_before);
         self.require(!old_node_remains, || format!("{} was removed, and is still there", setter.path));
         self.count(if was_set { "barrier removed" } else { "nothing to remove" });
-        let removed = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
+        let deletion_count = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
         // No other task of this process removes barriers, so this call made all these deletions.
         // The exception is a session that has ended, which deletes its ephemeral barrier.
-        if removed > 1 && self.client.session() == session {
-            self.report_violation(format!("{} was removed {removed} times by one call", barrier.path()));
+        if deletion_count > 1 && self.client.session() == session {
+            self.report_violation(format!("{} was removed {deletion_count} times by one call", barrier.path()));
         }
     }
 

@@ -29,8 +29,8 @@ const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
-/// Five of eight attempts wait for the lock. The others try once, have a timeout, or are cancelled.
-/// There is no interference: no operator deletes a node during an attempt.
+/// Trying once, a timeout and a cancellation each have the weight 1, so five of eight attempts wait
+/// for the lock. There is no interference: no operator deletes a node during an attempt.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
@@ -150,11 +150,11 @@ impl Worker<Holders> {
     /// Takes a few random actions under the lock, each followed by a wait, and then releases it.
     async fn use_and_release(&self, lock: usize, mut acquired: AnyGuard) {
         let assumed_holds = &self.shared.assumed_holds;
-        let was_writer = matches!(acquired, AnyGuard::Write(_));
+        let began_as_writer = matches!(acquired, AnyGuard::Write(_));
         self.note(|| format!("holds {} with token {}", acquired.guard().path(), acquired.guard().fencing_token()));
         // The checks count this client as a holder until `registration` is dropped.
-        let mut registration = assumed_holds.insert(acquired.guard().path(), Hold { lock, is_writer: was_writer });
-        self.count(if was_writer { "writes" } else { "reads" });
+        let mut registration = assumed_holds.insert(acquired.guard().path(), Hold { lock, is_writer: began_as_writer });
+        self.count(if began_as_writer { "writes" } else { "reads" });
         let holders = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
         self.count_if(holders.all > 1, "several read at once");
         for _ in 0..self.between(1, 4) {
@@ -174,7 +174,9 @@ impl Worker<Holders> {
                         acquired = AnyGuard::Read(read);
                     }
                 }
-                _ if was_writer => self.write_fencing_token(acquired.guard(), GUARDED[lock]).await,
+                // A downgraded writer writes too: it has kept its token, and still excludes
+                // writers.
+                _ if began_as_writer => self.write_fencing_token(acquired.guard(), GUARDED[lock]).await,
                 _ => {}
             }
             if let Ok(loss) = self.timeout_up_to_ms(3_000, acquired.guard().lost()).await {
@@ -213,6 +215,7 @@ impl Worker<Holders> {
                 self.check_downgrade(&writer, has_same_token, &read);
                 return Some(read);
             }
+            // The writer's node is gone: its session has expired, or an operator has deleted it.
             Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
             Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count("could not go on as reader"),
             Some(Err(error)) => self.check_error(&scope, &error),
@@ -226,7 +229,8 @@ impl Worker<Holders> {
         let is_atomic = self.oracle(|oracle| {
             // The node may be gone by now, with its session.
             let Some(node) = oracle.node(read.path()) else { return true };
-            // The transaction that created the reader's node must also have touched the writer's.
+            // `deed` looks up the transaction that created the reader's node. It must also have
+            // touched the writer's.
             let Some(transaction) = oracle.deed(node.czxid) else { return true };
             transaction.paths.contains(writer)
         });

@@ -185,6 +185,7 @@ impl Worker<Registrations> {
                     self.count(if view.is_stale() { "picked without a connection" } else { "picked" });
                     self.require(picked.enabled, || format!("{picked:?} is disabled"));
                     if self.once_in(3) {
+                        // Enough errors make the provider treat the instance as down.
                         provider.note_error(&picked);
                     }
                 }
@@ -215,7 +216,7 @@ impl Worker<Registrations> {
     async fn register_instances(self) {
         while self.is_active() {
             let entry = self.register();
-            self.update_instance(&entry).await;
+            self.update_and_interfere(&entry).await;
             let stays_until_shutdown = self.have_faults_ended();
             if stays_until_shutdown {
                 self.count("registered at rest");
@@ -223,10 +224,11 @@ impl Worker<Registrations> {
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // A sequential node's path varies, so its id identifies it.
+            // A sequential node's path varies, so the ledger identifies it by the id in its name.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
             self.shared.deletions.borrow_mut().allow_deletion_by_owner(&self, node);
             if stays_until_shutdown {
+                // Returning drops the registration.
                 return;
             }
             self.end_registration(registration, service_type, &path, &id).await;
@@ -245,7 +247,8 @@ impl Worker<Registrations> {
         path: &str,
         id: &str,
     ) {
-        // A permanent instance outlives its session, so always wait until it is unregistered.
+        // The end of the session would not delete a permanent instance's node. So never drop its
+        // registration or cancel the call, but wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
         // The tree in which `unregister` works. A sequential node is a sibling of `path`.
@@ -256,7 +259,8 @@ impl Worker<Registrations> {
         let was_unregistered =
             self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
-            // This cannot find a sequential node. `check_at_rest` reports those that are left.
+            // A sequential node is not at `path`, so it always passes this check. `check_at_rest`
+            // reports those that are left.
             self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
         }
     }
@@ -284,8 +288,8 @@ impl Worker<Registrations> {
         self.shared.registered.add(self, Registered { path, registration, wanted: instance.into() })
     }
 
-    /// Changes a registered instance, while operators interfere.
-    async fn update_instance(&self, Registered { registration, wanted, .. }: &Registered) {
+    /// For a few rounds, updates this instance, deletes another process's instance, or just waits.
+    async fn update_and_interfere(&self, Registered { registration, wanted, .. }: &Registered) {
         for round in 0..self.between(0, 8) {
             if self.have_faults_ended() {
                 return;

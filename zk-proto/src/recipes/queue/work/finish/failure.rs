@@ -37,9 +37,10 @@ impl ClaimedItem<'_> {
         }
     }
 
-    /// Finds out why the entry's version has changed: either another worker has claimed the item,
-    /// or the item is gone and another entry has its name. (A queue that limits deliveries counts
-    /// claims in that version.)
+    /// Finds out why the entry's version has changed.
+    ///
+    /// In a queue that limits deliveries, each claim increments that version. So either another
+    /// worker has claimed the item since, or the item is gone and a new entry has its name.
     ///
     /// # Errors
     ///
@@ -48,9 +49,11 @@ impl ClaimedItem<'_> {
         // This compares the `czxid`, so a newer entry with the same name gives `false`.
         match self.store.entry_exists(self.item).await {
             Ok(true) => Ok(Settled::ClaimLost),
+            // The item is `Gone` if the claim is still held. Otherwise the claim is lost.
             Ok(false) => self.explain_missing_item().await,
             Err(error) if is_refusal(&error) => Err(error),
-            // The read retries in any session, so this normally means that the client has ended.
+            // The read retries in any session, so this normally means that the client has ended,
+            // and its ephemeral claim with it.
             Err(_) => Ok(Settled::ClaimLost),
         }
     }

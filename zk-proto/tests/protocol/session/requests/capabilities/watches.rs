@@ -22,13 +22,13 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
     assert_eq!(pair.take_ops(), []);
 }
 
-/// A server without `addWatch` lacks `setWatches2` too. Having met such a server must not stop the
-/// session from replaying one-shot watches.
+/// The session drops its persistent watches on a server that lacks `setWatches2`. One-shot watches
+/// need only `setWatches`, so earlier refusals must not affect their replay.
 #[test]
 fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // The server refuses an operation of 3.7, and then one of 3.6. Each refusal ends the
-    // connection, and the session redials the same server.
+    // The server refuses an operation of 3.7, and then one of 3.6, so it is too old for
+    // `setWatches2`. Each refusal ends the connection, and the session redials the same server.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
@@ -45,7 +45,7 @@ fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations()
 
     pair.reconnect();
 
-    // Unlike `setWatches2`, every server supports this.
+    // The session uses `setWatches2` only if it has persistent watches to replay.
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
 }
 
@@ -79,7 +79,7 @@ fn a_refused_replay_ends_only_the_persistent_watches() {
 
     let sent = pair.expect_request(OpCode::SetWatches2);
     // `WatchManagerOptimized` has already set the request's one-shot watches when it fails on the
-    // persistent ones. So "d" is active without a resend.
+    // persistent ones. So the one-shot watch is active without a resend.
     pair.refuse(&sent, ErrorCode::MarshallingError);
 
     let no_zxid = -1;
