@@ -172,6 +172,7 @@ fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Clie
             env.other_client.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
             let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&env.client))).await;
             assert_eq!(guards.iter().flatten().count(), winners.min(tries));
+            // `requests` lists only those of `env.client`.
             env.requests().iter().filter(|request| request.op.is_write()).count()
         })
     };

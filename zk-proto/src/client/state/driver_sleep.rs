@@ -1,9 +1,9 @@
 //! Decides when the driver, the client's event loop, may sleep.
 //!
 //! Before it sleeps, the driver writes its output, and checks which connections (links) are wanted
-//! and when its next deadline is. It releases the lock after each step. If a caller then submits a
-//! request with an earlier deadline, the driver would oversleep. So a change while the driver is
-//! awake marks both checks as outdated. A sleeping driver is woken, and repeats them anyway.
+//! and when its next deadline is. It unlocks the client's state after each step. If a caller then
+//! submits a request with an earlier deadline, the driver would oversleep. So a change while the
+//! driver is awake marks both checks as outdated. A sleeping driver is woken, and repeats them.
 
 use core::task::Waker;
 
@@ -38,14 +38,14 @@ impl ClientState {
     }
 
     /// Returns whether the driver has the links that the session wants: the main one, and the
-    /// `probe` that tests another server.
+    /// `probe` that tests another server. Records the check.
     #[inline]
     pub(crate) fn links_match(&mut self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
         self.driver.is_link_check_outdated = false;
         self.session.links_match(link, probe)
     }
 
-    /// Returns when the driver has to call `handle_timeout`.
+    /// Returns when the driver has to call `handle_timeout`. Records the check.
     #[inline]
     pub(crate) fn poll_timeout(&mut self) -> Option<Instant> {
         self.driver.is_deadline_check_outdated = false;

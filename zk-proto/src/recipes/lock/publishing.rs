@@ -11,7 +11,7 @@
 //! | the node is deleted, or the session ends | `Lost`, with that cause |
 //!
 //! An election's *leader* uses the same guard. Only a leader can recover from a presumed loss, so
-//! `policy` also tells leaders from lock holders.
+//! the guard's [`AfterPresumedLoss`] policy also tells leaders from lock holders.
 
 use super::{
     late_work::warn_of_late_work,
@@ -41,7 +41,7 @@ pub(super) struct StatusPublisher {
     /// first refusal. Later refusals do not extend it: they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
-    /// The task needs it to clean up a node that has survived.
+    /// The task deletes a surviving node no sooner, so that the holder has time to stop.
     earliest_expiry: Option<Instant>,
 }
 
@@ -195,12 +195,14 @@ impl StatusPublisher {
         let is_released = !self.shared.has_subscriber() || self.shared.get().deleter.is_some();
         if !is_released && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
+            // Warns later if the work under the guard has not stopped by then.
             warn_of_late_work(&self.client, &self.shared, &self.node.path);
         }
     }
 }
 
-/// When the client ends, the driver drops its tasks. Dropping `shared` then publishes the loss.
+/// When the client ends, the driver drops its tasks. Dropping `shared` then tells the holder of the
+/// loss, but bypasses `publish`, which would log it.
 impl Drop for StatusPublisher {
     fn drop(&mut self) {
         self.log_loss(Loss::SessionOver);

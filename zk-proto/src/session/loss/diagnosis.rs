@@ -41,7 +41,8 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     }
 
     let silence = Silence::new(facts, lost, until);
-    if is_expired && silence.total + silence.asleep < silence.min_time_to_expire() {
+    let has_expired_early = is_expired && silence.total + silence.asleep < silence.min_time_to_expire();
+    if has_expired_early {
         return Verdict::likely(cause_of_early_expiry(&unknown_to, lost));
     }
     silence
@@ -53,9 +54,9 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 /// Explains why servers did not know the session although its timeout had not passed.
 fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
     // If the session's own server no longer knows it, the session was ended there. But servers are
-    // compared by name. If the client left on purpose, that name may now lead to another server.
-    let no_other_name_refused = !unknown_to.other_server;
-    let may_be_other_server = lost.reason == DisconnectReason::Left && no_other_name_refused;
+    // compared by name, and one name can stand for several. So if the client left on purpose, and
+    // only that name has refused it, it may have reached another server.
+    let may_be_other_server = lost.reason == DisconnectReason::Left && !unknown_to.other_server;
     if unknown_to.last_server && !may_be_other_server {
         return LossCause::EndedByServer;
     }

@@ -271,6 +271,7 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
     pair.start_handshake();
     pair.with_session(|session| session.close());
     pair.run_timers();
+    // The default time limit for closing.
     pair.advance(2 * SECOND);
     assert_eq!(pair.take_events(), ["Ended(Closed)"]);
 }

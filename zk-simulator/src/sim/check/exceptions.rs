@@ -11,9 +11,9 @@
 //! A holder may consider its guard lost although a server was reachable in time, if its session was
 //! throttled within the last session timeout.
 //!
-//! A stalled server can hold back a write while the session moves to another server. This *late
-//! write* can be committed after later requests. The sign of such a stall is that one of the
-//! session's handshakes went unanswered. So the recipes' checks also allow:
+//! A stalled server can hold back a write while the session moves to another server. If it also
+//! holds an unanswered handshake, that moves the session back when the server recovers. The leader
+//! then commits this *late write*, after later requests. So the recipes' checks also allow:
 //!
 //! | recipe | exception | condition |
 //! |---|---|---|
@@ -84,7 +84,7 @@ impl RefusalLog {
     /// Returns whether a server may have refused the resend of a write whose original can still
     /// arrive. The call then cannot know the outcome. That takes two events in one session during
     /// the call: a handshake goes unanswered, so that a late write is possible, and then a quota or
-    /// an ACL refuses a request.
+    /// an ACL refuses a request. Throttling does not count, because the call can just resend again.
     pub(crate) fn has_refused_resend(&self, scope: &CallScope) -> bool {
         self.since(scope.since)
             .filter(|refused| refused.code != ErrorCode::ThrottledOp && scope.covers(refused))
@@ -111,8 +111,8 @@ mod tests {
 
     const SESSION: SessionId = SessionId(7);
 
-    /// Returns a refusal of `/a/b` for process 1 at time 10.
-    fn refused(code: ErrorCode) -> RefusalLog {
+    /// Returns a log with one refusal: of `/a/b`, for process 1, at time 10.
+    fn log_with_refusal(code: ErrorCode) -> RefusalLog {
         let mut log = RefusalLog::default();
         let at = Instant::from_nanos(10);
         log.handle_refusal(Refused { process: 1, session: SESSION, path: "/a/b".into(), code, at });
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_refusal_applies_only_to_its_client_node_time_and_code() {
-        let log = refused(ErrorCode::NoAuth);
+        let log = log_with_refusal(ErrorCode::NoAuth);
 
         // The refused `/a/b` is a descendant of the root, the root itself, or an ancestor.
         for root in ["/a", "/a/b", "/a/b/c"] {
@@ -153,7 +153,7 @@ mod tests {
             Case { session: SessionId(8), at: 6, is_allowed: false },
         ];
         for Case { session, at, is_allowed } in cases {
-            let mut log = refused(ErrorCode::QuotaExceeded);
+            let mut log = log_with_refusal(ErrorCode::QuotaExceeded);
             log.handle_unanswered_handshake(session, Instant::from_nanos(at));
 
             assert_eq!(log.has_refused_resend(&scope(1, "/a", 5)), is_allowed, "{session} at {at}");

@@ -92,6 +92,7 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
         two.stdout_line();
 
         assert_eq!(zk.ok("diff /a /b"), "");
+        // The note counts only the source's ephemeral node.
         assert!(mirror(zk, "/a /b").1.starts_with("zk: 1 ephemeral nodes were left out\n"));
 
         assert_eq!(zk.ok("ls /b/members"), "2\n");

@@ -47,9 +47,8 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // Normally the mirror replaces a lost read with a new one. After a loss, the session
-            // resends reads instead, so that it can count their losses and fail a read that causes
-            // disconnects. That ends here.
+            // A lost read sets this flag, so that the session resends reads itself and can detect
+            // one that keeps causing disconnects. All reads have now been answered, so none does.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
@@ -64,7 +63,7 @@ impl Engine {
                 Answer::Refused(Error::Server(ErrorCode::NoAuth)) => {
                     let path: &str = &reply.pending.path;
                     if *path == *self.root {
-                        // Callers of `synced` may be waiting for the result of this read.
+                        // Callers of the cache's `synced` may be waiting for this read.
                         self.retry_trigger.report_failed_read();
                     }
                     self.listen_for_early_retry();

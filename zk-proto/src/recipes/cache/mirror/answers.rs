@@ -1,10 +1,11 @@
 //! Applies the results of reads to the [`Mirror`], a cache's in-memory copy of a tree.
 //!
 //! Replies arrive in request order, so each one replaces what is stored. That holds even if it
-//! shows an older state, because the servers may have been restored.
+//! shows an older state, because the servers may have been restored from a backup.
 //!
 //! The tree is loaded from the top: a node's data leads to a read of its child list, and the list
-//! leads to a read of each new child. A resync repeats this after events may have been missed.
+//! leads to a read of each new child. A resync repeats this after events may have been missed. Its
+//! reads *block* it: the cache is stale until all of them are answered.
 //!
 //! If `/old` is deleted while `/new` is still being read, the mirror [delays](super::removals) the
 //! removal and hides new nodes, so that callers see both changes at once. An answer can thus end a
@@ -31,24 +32,26 @@ impl Mirror {
         self.finish_addition(&pending, &sent);
         self.update_removals();
 
-        // A read from before the resync may lack the missed changes.
+        // Only a read sent during the current resync is sure to show the missed changes.
         if sent.resync_id == self.pending_reads.resync_id() {
             self.pending_reads.stop_blocking_resync(&pending);
         }
         if sent.is_outdated {
             self.pending_reads.requeue(&pending);
         } else {
+            // The read stays if it was queued again, or still blocks the resync.
             self.pending_reads.remove_if_done(&pending);
         }
     }
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // The mirror is incomplete until the retry is answered. For a lost read, the resync
-            // after the reconnect covers that.
+            // Make the retry block the resync, so that the cache is stale until it is answered. A
+            // lost read needs no such step, because the reconnect starts a resync anyway.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         }
         self.update_removals();
+        // This does nothing if the read was queued above.
         self.pending_reads.requeue(pending);
     }
 
@@ -74,10 +77,11 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // This answer comes from a deletion event, without a request. If another event has
-            // followed, the node may have been recreated.
+            // After a deletion event, the cache answers its own read without asking the server. If
+            // another event has followed, the node may have been recreated.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
-            // Only the `Stat` was read. If it has changed, the next read fetches the data.
+            // The cache expected no change, so it read only the `Stat`. If that differs, the retry
+            // fetches the data.
             (Answer::Node(node), Expected::Unchanged) => {
                 self.nodes.get(&pending.path).is_some_and(|stored| stored.matches_stat(&node.stat))
             }

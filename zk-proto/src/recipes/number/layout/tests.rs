@@ -1,4 +1,6 @@
-//! Unit tests of `recipes::number::layout`.
+//! Tests the formats in which an `AtomicNumber` stores its value, which Curator and kazoo share.
+//!
+//! Empty data is zero in every format. The binary formats ignore trailing bytes, as Curator does.
 
 use super::{NumberLayout::*, *};
 

@@ -37,6 +37,7 @@ pub(in crate::recipes) enum ResendEffect {
 }
 
 impl ResendEffect {
+    /// Assumes that a created node may be deleted later.
     pub(in crate::recipes) fn of(ops: &[Op<'_>]) -> Self {
         if ops.iter().any(|op| matches!(op, Op::SetData(_))) { Self::Permanent } else { Self::Reversible }
     }
@@ -82,7 +83,7 @@ where
             (Transmission::First, reply) => return reply,
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
-                // This copy was not applied, but the lost one still may be. Send another.
+                // This copy failed without a conflict, so the lost one can still succeed. Resend.
                 Ok(WriteAttempt::Retry) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
                 // A timeout or error of the resend says nothing about the lost copy.
@@ -114,7 +115,8 @@ fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: 
     !is_same_session || tracker.may_be_late(client)
 }
 
-/// Unlike `may_be_late`, which stays true after a stall, this ends when the stall must be over.
+/// Returns whether the lost copy can land from now on. `may_be_late` stays true even after the
+/// stall, because the copy may have landed just after the check.
 fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

@@ -26,8 +26,8 @@ const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
 impl<T, W: Clone> Session<T, W> {
     /// Ends the current link. Then either ends the session, or prepares the next dial.
     pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
-        let is_closed = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
-        let closed_during_handshake = is_closed && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
+        let is_cut_off = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
+        let closed_during_handshake = is_cut_off && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
         let Some((_, server)) = self.phase.link() else { return };
         let server = server.clone();
 
@@ -38,9 +38,9 @@ impl<T, W: Clone> Session<T, W> {
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // If a server reports an expiry before the timeout has passed, the session may be local to
-        // its previous server (see `local_session`). The client dials that server once to check. If
-        // that dial fails, the expiry stands.
+        // A local session (see `local_session`) is known only to the server that created it. So
+        // the client remembers that server, and returns to it once if another one reports an early
+        // expiry. If that dial fails, the expiry stands.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
@@ -93,6 +93,8 @@ impl<T, W: Clone> Session<T, W> {
         self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_among(dials_per_round))
     }
 
+    /// The back-off grows with `dials`, the number of dials since the last stable link. A link that
+    /// ends in a protocol violation does not count as stable.
     fn reset_backoff_if_stable(&mut self, cause: &DisconnectReason) {
         let Phase::Ready(ready) = &self.phase else { return };
         let was_stable = ready.has_replied && self.now.saturating_since(ready.since) >= STABLE_LINK_AGE;
@@ -109,6 +111,7 @@ impl<T, W: Clone> Session<T, W> {
             self.capabilities.note(&ready.server, ready.learnt(), self.now);
             self.suspend(*ready, cause);
         } else {
+            // An unreachable server may come back with a newer release.
             self.capabilities.forget(server);
             self.stats.links_failed += 1;
             if self.events.len() < self.config.limits.events {
@@ -151,21 +154,23 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
-        // If watches were still being restored, the next `setWatches` must start from the same
-        // zxid.
+        // Watches not yet restored may have missed changes. The next `setWatches` must ask
+        // for those too, although other replies may have advanced `last_zxid`.
         let unrestored_since = self.unrestored_since(&ready);
         if let Some(watches) = self.watches.existing() {
             watches.link_lost(unrestored_since);
         }
+        // Stop any status probe, and the `Resync` events: the next link starts those anew.
         self.probe = None;
         self.resync = None;
         // An oversized request or reply may have caused the disconnect, and would do so again. So
-        // count the loss against the suspects, and make later batches smaller.
+        // count the loss towards the resend limits, and make later batches smaller.
         resend_limits::record_connection_loss(&mut ready.in_flight, &cause);
         self.shrink_combined_requests(&mut ready);
         self.requeue_or_fail_requests(ready);
         // For the same reason, learn the reply size of lost `multiRead`s with `exists` calls.
         self.measure_lost_reads();
+        // The reason to report if guards, such as locks, expire before the session reconnects.
         let lapse = if cause == DisconnectReason::Silence { Lapse::Stalled } else { Lapse::Disconnected };
         self.liveness.handle_disconnected(self.now, lapse);
         let valid_until = self.valid_until().unwrap_or(self.now);

@@ -1,11 +1,17 @@
 //! Tests how the time until expiry limits back-offs and attempts to reconnect.
 //!
 //! A *round* is one attempt at each server. A server is *silent* if its last attempt got no answer.
-//! The *budget* is the time left minus a reserve of 1 s.
+//! The *budget* is the time left minus a reserve of 1 s. The *ordinary* back-off is the one that
+//! the client would use if the session could not expire.
+//!
+//! Most limits are constants in `timeout_fractions`. Comments give their values for [`TIMEOUT`].
 
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(16);
+
+/// How long the last link took to connect. Zero never extends an attempt.
+const FAST_CONNECT: Duration = Duration::ZERO;
 
 fn at(seconds: u64) -> Instant {
     Instant::ORIGIN + Duration::from_secs(seconds)
@@ -21,10 +27,11 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
     let link_lost = at(104);
     let left = |now| TimeLeft::new(TIMEOUT, last_confirmed, link_lost, at(now)).map(|time_left| time_left.left);
 
-    // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a server tick,
-    // which is at most half the timeout.
+    // The time left counts down to the earliest possible expiry, at 100 + 16 s.
     assert_eq!(left(104), Some(Duration::from_secs(12)));
     assert_eq!(left(115), Some(Duration::from_secs(1)));
+    // It stays zero while the session may still be alive: until 104 + 16 s, plus a server tick of
+    // at most half the timeout.
     assert_eq!(left(120), Some(Duration::ZERO));
     assert_eq!(left(127), Some(Duration::ZERO));
     assert_eq!(left(128), None);
@@ -42,6 +49,7 @@ fn a_round_is_cut_to_half_of_what_is_left() {
         min_ms: u128,
         max_ms: u128,
     }
+    let ordinary = Duration::from_secs(5);
     let table = [
         // The interval of 6,000 exceeds the ordinary back-off, which is the maximum.
         Case { left: 13_000, round: over(0), min_ms: 3_000, max_ms: 5_000 },
@@ -51,13 +59,13 @@ fn a_round_is_cut_to_half_of_what_is_left() {
         Case { left: 5_000, round: over(9_000), min_ms: 125, max_ms: 250 },
         // `MIN_ROUND_INTERVAL` is 800.
         Case { left: 0, round: over(0), min_ms: 400, max_ms: 800 },
-        // Within a round, the targets share a quarter of the interval, but get at least 10 each.
+        // While a round is `Open`, there is a back-off between its dials. Its servers (`targets`)
+        // share a quarter of the interval for that, but get at least 10 each, before jitter.
         Case { left: 5_000, round: Round::Open { targets: 5 }, min_ms: 50, max_ms: 100 },
         Case { left: 0, round: Round::Open { targets: 1_000 }, min_ms: 5, max_ms: 10 },
     ];
     for Case { left, round, min_ms, max_ms } in table {
         for seed in 0..=255 {
-            let ordinary = Duration::from_secs(5);
             let backoff = time_left(left).backoff(ordinary, round, &mut Rng::new([seed; 32]));
             assert!((min_ms..=max_ms).contains(&backoff.as_millis()), "{left} ms, {round:?}: {backoff:?}");
         }
@@ -68,6 +76,7 @@ fn a_round_is_cut_to_half_of_what_is_left() {
 fn an_ordinary_pause_that_is_short_enough_is_kept() {
     let round = Round::Over { took: Duration::ZERO };
     let backoff = |ordinary| time_left(0).backoff(ordinary, round, &mut Rng::new([1; 32]));
+    // Even with no time left, a back-off may last `MIN_ROUND_INTERVAL`, which is 800 ms.
     for millis in [0, 7, 800] {
         assert_eq!(backoff(Duration::from_millis(millis)), Duration::from_millis(millis));
     }
@@ -77,7 +86,7 @@ fn an_ordinary_pause_that_is_short_enough_is_kept() {
 /// servers together, and a spare one.
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
-    let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, Duration::ZERO).as_millis();
+    let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, FAST_CONNECT).as_millis();
     let responsive = Candidate { is_silent: false, silent_servers: 0, servers: 3 };
     let only_responsive = Candidate { silent_servers: 2, ..responsive };
     let silent = Candidate { is_silent: true, ..only_responsive };
@@ -95,8 +104,9 @@ fn silent_servers_together_use_up_no_more_than_one_part() {
 fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
     for is_silent in [false, true] {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
-        let attempt = |left| time_left(left).attempt_timeout(only, Duration::ZERO).as_millis();
-        // A short dial gets 800 ms (`MIN_ATTEMPT`), so 2,400 ms are held back.
+        let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
+        // Every dial gets at least 800 ms (`MIN_ATTEMPT`), so 2,400 ms are held back. With a single
+        // server, they take the place of the 1 s reserve.
         assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
     }
 }
@@ -115,7 +125,9 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
 
             let round = took + backoff(Round::Over { took });
 
-            // Attempts take up to 3/4 of the timeout, and back-offs 1/20 + 1/16: 86 % in all.
+            // The attempts take up to 3/4 of the timeout. The back-offs between them add 1/20
+            // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
+            // is 86 % in all.
             assert!(round <= TIMEOUT * 9 / 10, "{servers} servers: {round:?}");
             assert!(attempt(0) == TIMEOUT / 2, "a slow server is reached");
         }
@@ -128,7 +140,7 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
 fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
     let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
     let taken_over = TimeLeft { is_taken_over: true, ..time_left(16_000) };
-    let attempt = taken_over.attempt_timeout(only, Duration::ZERO);
+    let attempt = taken_over.attempt_timeout(only, FAST_CONNECT);
     let round = Round::Over { took: attempt };
 
     let backoff = taken_over.backoff(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
@@ -137,8 +149,9 @@ fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
     assert!(attempt + backoff <= TIMEOUT / 2, "{backoff:?}");
 }
 
+/// On a slow network, a limit below the usual connect time would fail every attempt.
 #[test]
-fn an_attempt_gets_twice_the_time_that_the_last_link_took() {
+fn an_attempt_gets_twice_the_time_that_the_last_link_took_to_connect() {
     let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
     let attempt =
         |last_connect_time| time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis();
@@ -147,16 +160,19 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took() {
     assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
 }
 
-/// Any other server may just be slow, and is worth the wait even with a lock at stake.
+/// Guards, such as held locks, expire before the session does: here in 1 s instead of 5 s. So the
+/// client gives up sooner on a silent server. A server that is not silent may just be slow, and is
+/// worth the wait.
 #[test]
 fn guards_shorten_only_attempts_at_silent_servers() {
     let session = time_left(5_000);
     let next = Candidate { is_silent: false, silent_servers: 1, servers: 3 };
     let attempt =
-        |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, Duration::ZERO);
+        |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, FAST_CONNECT);
 
-    assert_eq!(attempt(next), session.attempt_timeout(next, Duration::ZERO));
-    // A third of the guards' 1 s, raised to `MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`.
+    assert_eq!(attempt(next), session.attempt_timeout(next, FAST_CONNECT));
+    // Each of the three servers would get 333 ms of the guards' 1 s. That is raised to
+    // `MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`, which is 1/40 of the timeout, or 400 ms.
     assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
 }
 

@@ -43,12 +43,15 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
     let (request, _) = pair.watch_with(&recursive("/a"), 'r', "tree", SubmitOptions::default());
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
+    // `withdraw` cancels a request. Normally, a request that is still queued is then never sent.
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
-    // The queued getChildren has its watch flag, as is right beside a recursive watch. Sent alone,
-    // it would replace the persistent watch in the child table, and later child events would be
-    // lost. So the withdrawn addWatch is still sent: the recursive watch then carries the
-    // persistent one, whose child events the session derives from creations and deletions.
+    // But the `getChildren` was queued with its watch flag, because it followed a recursive watch.
+    // Sent alone, it would replace the persistent watch in the server's child table, and later
+    // child events would be lost.
+    //
+    // So the session still sends the `addWatch`. The recursive watch reports created and deleted
+    // children, from which the session derives the persistent watch's child events.
     assert_eq!(pair.take_ops(), [OpCode::AddWatch, OpCode::GetChildren]);
 }
 
@@ -111,6 +114,7 @@ fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
     set_watch(&mut pair, &GetChildren::new("/a"), "once");
     let child_watch_zxid = pair.session().last_zxid();
     set_watch(&mut pair, &recursive("/a"), "tree");
+    // This restores the child watch, which the recursive one has replaced. It gets no reply.
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
     assert!(pair.session().last_zxid() > child_watch_zxid);
 
@@ -125,7 +129,9 @@ fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
     }
 }
 
-/// Since 3.9, only the catch-up events that setWatches triggers for one-shot watches lack a zxid.
+/// After `setWatches`, a server sends *catch-up* events for the changes that one-shot watches have
+/// missed. They are not meant for a persistent watch, which gets a `Resync` event instead. Since
+/// 3.9, the session can recognize them, because all other events have a zxid.
 #[test]
 fn since_3_9_a_persistent_watch_ignores_catch_up_child_events() {
     let mut pair = connected_to(Since3_9);
