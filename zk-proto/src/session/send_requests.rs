@@ -35,6 +35,7 @@ impl<T, W: Clone> Session<T, W> {
         // Everything except credentials renews the session on the server. That includes what
         // `transmit` already has, such as a ping.
         let mut renews_session = transmit.has_remaining();
+        // The requests that this server is known not to support.
         let mut refused = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
         // the link awaits its last replies before a move to another server (`leaving`).
@@ -43,10 +44,10 @@ impl<T, W: Clone> Session<T, W> {
             let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
             let Self { send_queue, auths: credentials, bundling, .. } = self;
             let batch_limits = BatchLimits {
-                // `helping_bytes` is the configured size of a whole batch. `room` is only for the
-                // bytes that are added here.
+                // The limit is for the whole batch, as is the setting `helping_bytes`. `room`
+                // counts only new bytes, so add those that `transmit` already has.
                 limit_bytes: limits.helping_bytes.min(room.bytes.saturating_add(transmit.remaining())),
-                // In the window, a read weighs more than a write.
+                // A read weighs more than a write, because its reply can be large.
                 limit_weight: room.weight,
                 // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
                 limit_frames: room.frames.min(free_slots),

@@ -127,6 +127,7 @@ impl<'a> WritePlan<'a> {
             let old_size = write.existing.as_ref().map(|old| size(old.stat.data_length));
             growth.add(&write.path, old_size, Some(write.size()));
         }
+        // Deletions that run after the writes free their space too late to help.
         if self.deletes_first() {
             for (path, stat) in &self.deletions {
                 growth.add(path, Some(size(stat.data_length)), None);
@@ -158,13 +159,15 @@ impl<'a> WritePlan<'a> {
             trial_ops(path, self.needed_perms(path, parents), None)
         })?;
 
-        // Then test each node of the refused batches on its own.
+        // Then test each node of the refused batches on its own. Now delete an existing child if
+        // possible: a temporary one also takes `CREATE`, which the plan may not need.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             trial_ops(path, self.needed_perms(path, parents), deleted_child)
         };
         let mut denied = BTreeSet::new();
         for (path, refused) in trial::run_each(self.session, suspects, |path| node_ops(path))? {
+            // A node passes if the server has refused none of its operations.
             let Some(refused) = refused else { continue };
             let created_child = parents.get(*path).and_then(|changes| changes.first_created.as_ref());
             match (refused.error, created_child) {

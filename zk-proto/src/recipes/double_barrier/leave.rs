@@ -78,6 +78,7 @@ impl DoubleBarrierGuard {
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
             create.wait_out_stall(&self.barrier.client).await;
         }
+        // Each iteration reads the barrier and takes one step, until the round is over.
         loop {
             let client = &self.barrier.client;
             let list = client.get_children(&self.barrier.path).resend();
@@ -109,6 +110,7 @@ impl DoubleBarrierGuard {
                 }
                 LeaveStep::Close => match self.close_barrier(&names, barrier_stat.version).await {
                     Ok(()) => return Ok(()),
+                    // The barrier has changed since it was read, so read it again.
                     Err(error) if is_conflict(&error) => {}
                     Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
                 },
@@ -185,6 +187,7 @@ impl DoubleBarrierGuard {
         let result = multi.delete(&barrier.ready_path, None).await;
         let is_own_node_gone = match &result {
             Ok(_) => true,
+            // The node is ephemeral, so it ends with its session.
             Err(error) => ErrorClass::of(error) == ErrorClass::SessionOver,
         };
         match own {

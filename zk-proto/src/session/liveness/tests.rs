@@ -5,6 +5,9 @@
 //! which replies count. A *holder* is a client with a lock or another guard. For safety, it loses
 //! its guards a *margin* before the session can expire. The default margin is 3 s, so guards are
 //! valid for 9 s after the last confirmed message.
+//!
+//! Only the leader expires sessions, and a follower that is cut off from it keeps answering pings
+//! and reads. So a holder also sends a *periodic `sync`*, which such a follower cannot complete.
 
 use super::*;
 
@@ -34,7 +37,7 @@ fn connected_with(proof: ProofRule, margin: Option<u64>, connect_duration: u64) 
 }
 
 #[test]
-fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
+fn the_proof_rule_decides_which_replies_confirm_the_session() {
     use {ErrorCode::*, Message::*, ProofRule::*};
     #[derive(Clone, Copy, Debug)]
     struct Case {
@@ -49,9 +52,11 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
         Case { before: Replies, message: Read, error: NoNode, confirms: true, after: Replies },
         Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
         Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
+        // A caller's `sync` is an ordinary request: the session does not rely on it as a check.
         Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
-        // A server throttles a periodic `sync` without asking its leader, so it may be cut off.
-        // This first reply still counts, because the margin covers the time between two `sync`s.
+        // It does rely on the periodic `sync`. An overloaded server throttles that without asking
+        // its leader, so the check has failed, and the rule changes. This one reply still counts: a
+        // server can be cut off unnoticed between two checks anyway, and the margin covers that.
         Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
         // Later replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
@@ -88,22 +93,23 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
         connect_duration: u64,
         leave_at: u64,
     }
+    // The server is silent after its connect response, which arrives at `connect_duration / 2`.
     let table = [
-        // Without guards, the client waits 8 s from when it last heard the server (0 or 300). That
-        // leaves a third of the timeout to reconnect.
+        // Without guards, the client tolerates 8 s of silence. That leaves a third of the timeout
+        // to reconnect.
         Case { has_guards: false, margin: None, connect_duration: 0, leave_at: 8_000 },
-        Case { has_guards: false, margin: None, connect_duration: 600, leave_at: 8_300 },
+        Case { has_guards: false, margin: None, connect_duration: 600, leave_at: 300 + 8_000 },
         // A holder must have reconnected at 9 s. For that, it reserves a sixth of the timeout
         // (2 s), plus twice the duration of its last connect.
-        Case { has_guards: true, margin: None, connect_duration: 0, leave_at: 7_000 },
-        Case { has_guards: true, margin: None, connect_duration: 600, leave_at: 5_800 },
-        // But it tolerates 4 s of silence (from 1,500 or 300), so that the server can answer the
-        // heartbeat that is sent at 3 s.
-        Case { has_guards: true, margin: None, connect_duration: 3_000, leave_at: 5_500 },
-        Case { has_guards: true, margin: Some(5_000), connect_duration: 600, leave_at: 4_300 },
-        // A larger margin shortens the 8 s by its excess over the default. It counts only up to
-        // half the timeout, so the excess is 3 s.
-        Case { has_guards: false, margin: Some(11_000), connect_duration: 0, leave_at: 5_000 },
+        Case { has_guards: true, margin: None, connect_duration: 0, leave_at: 9_000 - 2_000 },
+        Case { has_guards: true, margin: None, connect_duration: 600, leave_at: 9_000 - 2_000 - 2 * 600 },
+        // With a slow connect or a large margin, that rule would leave the server too little time
+        // to answer the ping that is sent at 3 s. So a holder tolerates at least 4 s of silence.
+        Case { has_guards: true, margin: None, connect_duration: 3_000, leave_at: 1_500 + 4_000 },
+        Case { has_guards: true, margin: Some(5_000), connect_duration: 600, leave_at: 300 + 4_000 },
+        // A larger margin ends the validity earlier, so even a client without guards leaves
+        // earlier. This margin is capped at half the timeout (6 s), which is 3 s above the default.
+        Case { has_guards: false, margin: Some(11_000), connect_duration: 0, leave_at: 8_000 - 3_000 },
     ];
     for row @ Case { has_guards, margin, connect_duration, leave_at } in table {
         let liveness = Liveness { has_guards, ..connected_with(ProofRule::Replies, margin, connect_duration) };
@@ -112,7 +118,9 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
     }
 }
 
-/// A periodic `sync` shows that the server still reaches its leader.
+/// Periodic `sync`s are 1.5 s apart, because the 3 s margin has to cover two intervals. A follower
+/// may be cut off up to one interval after the last `sync`. It may then keep answering for up to
+/// one more, until the next `sync` blocks it.
 #[test]
 fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     #[derive(Clone, Copy, Debug)]
@@ -120,25 +128,45 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
         proof: ProofRule,
         has_guards: bool,
         sync_at: Option<u64>,
-        /// The reason to report if guards were lost now. Where replies count, it can only be that
-        /// they came too `Late`.
-        lapse: Lapse,
     }
     let table = [
-        // The margin has to cover two `sync` intervals (1.5 s each), or one ping interval (3 s).
-        Case { proof: ProofRule::Replies, has_guards: false, sync_at: None, lapse: Lapse::Late },
-        Case { proof: ProofRule::Replies, has_guards: true, sync_at: Some(1_500), lapse: Lapse::Late },
-        Case { proof: ProofRule::Throttled, has_guards: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
-        // Under these rules, the reply to a `sync` would confirm nothing.
-        Case { proof: ProofRule::PingsAndWrites, has_guards: true, sync_at: None, lapse: Lapse::Late },
-        Case { proof: ProofRule::ReadOnly, has_guards: true, sync_at: None, lapse: Lapse::ReadOnly },
+        // A client without guards does not need the check.
+        Case { proof: ProofRule::Replies, has_guards: false, sync_at: None },
+        Case { proof: ProofRule::Replies, has_guards: true, sync_at: Some(1_500) },
+        // After throttling, any client needs a successful `sync` to make replies count again.
+        Case { proof: ProofRule::Throttled, has_guards: false, sync_at: Some(1_500) },
+        // On ClickHouse Keeper, pings already reach the leader.
+        Case { proof: ProofRule::PingsAndWrites, has_guards: true, sync_at: None },
+        // A read-only server has no leader to ask.
+        Case { proof: ProofRule::ReadOnly, has_guards: true, sync_at: None },
     ];
-    for row @ Case { proof, has_guards, sync_at, lapse } in table {
+    for row @ Case { proof, has_guards, sync_at } in table {
         let liveness = Liveness { has_guards, ..connected(proof) };
 
         assert_eq!(liveness.sync_at(), sync_at.map(at), "{row:?}");
+        // In every case, a ping is due after a quarter of the timeout.
         assert_eq!(liveness.ping_at(), Some(at(3_000)), "{row:?}");
-        assert_eq!(liveness.why_unconfirmed(), lapse, "{row:?}");
+    }
+}
+
+/// A [`Lapse`] says why guards were lost. None is lost here: `why_unconfirmed` returns the
+/// reason that the client would report if they were.
+#[test]
+fn the_reason_for_a_loss_on_an_open_connection_follows_from_the_proof_rule() {
+    let table = [
+        // Replies confirm the session, so guards can be lost only if the replies come too late.
+        (ProofRule::Replies, Lapse::Late),
+        (ProofRule::PingsAndWrites, Lapse::Late),
+        // Even prompt replies to pings confirm nothing, so the server's state is the reason.
+        (ProofRule::Throttled, Lapse::Throttled),
+        (ProofRule::ReadOnly, Lapse::ReadOnly),
+    ];
+    for (proof, lapse) in table {
+        for has_guards in [false, true] {
+            let liveness = Liveness { has_guards, ..connected(proof) };
+
+            assert_eq!(liveness.why_unconfirmed(), lapse, "{proof:?}, has_guards: {has_guards}");
+        }
     }
 }
 
@@ -146,6 +174,7 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
 fn an_outage_keeps_its_beginning_and_its_cause() {
     let mut liveness = connected(ProofRule::Replies);
 
+    // The client leaves a server that has stopped answering. Then its next connection fails too.
     liveness.handle_disconnected(at(8_000), Lapse::Stalled);
     liveness.handle_disconnected(at(8_500), Lapse::Disconnected);
 

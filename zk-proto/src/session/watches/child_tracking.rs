@@ -45,7 +45,7 @@ pub(super) struct ChildTracker {
     child_watch: ChildWatch,
 }
 
-/// The last state of the child list that the persistent watches are known to have been told of.
+/// A state of the child list up to which all changes have been reported.
 #[derive(Debug)]
 enum Baseline {
     /// The list as of this zxid. Used while the `cversion` is not known.
@@ -113,6 +113,7 @@ impl<W: Clone> Registry<W> {
 
     pub(super) fn stop_tracking_children_if_unused(&mut self, path: PathKey) {
         let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
+        // Most sessions have no trackers, and skip the search.
         if !self.child_trackers.is_empty() && !self.distinct_watches(path).any(is_persistent) {
             self.child_trackers.remove(&path);
         }
@@ -219,6 +220,8 @@ impl<W: Clone> Registry<W> {
     }
 
     fn track_children_changed(&mut self, path: PathKey, was_derived: bool) -> ForPersistent {
+        // Unless the child watch is `Set`, this may be a late or catch-up event for a change that
+        // was already reported.
         let may_be_duplicate =
             was_derived || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
         if may_be_duplicate {

@@ -36,9 +36,9 @@ impl ServerEvent<'_> {
 }
 
 impl<W: Clone> Registry<W> {
-    /// Passes an event from the server to every watch that gets it, in the order in which the
-    /// watches were made, and drops the one-shot ones. Returns the server-side watches that are now
-    /// unused and have to be removed: at most one on the event's path, and one on its parent.
+    /// Passes an event from the server to the watches that get it, oldest first on each path, and
+    /// drops the one-shot ones. Returns the server-side watches that are now unused and have to be
+    /// removed: at most one on the event's path, and one on its parent.
     ///
     /// `may_be_replayed` says that a `setWatches` may have triggered the event, for a past change.
     /// The server sends such an event without consuming a one-shot watch.
@@ -51,7 +51,7 @@ impl<W: Clone> Registry<W> {
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
-        // There are two flags because ClickHouse Keeper keeps them too, with or without zxids.
+        // The flags differ for ClickHouse Keeper, which keeps several modes even without zxids.
         self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
 
@@ -76,6 +76,7 @@ impl<W: Clone> Registry<W> {
         may_be_replayed: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
+        // Set if the previous event led to step 3.
         let just_derived = self.derived_event_path.take();
         let key = self.paths.find(event.path)?;
         if !may_be_replayed {

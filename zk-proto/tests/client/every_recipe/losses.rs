@@ -1,6 +1,6 @@
 //! Tests each cause of losing a guard with each [`Query`]: a method, such as `status` or `lost`,
-//! that reports whether the guard is still held. The query must report the loss in time. Only
-//! `lost`, which releases the guard's node, may change anything on the server.
+//! that reports whether the guard is still held. The query must report the loss in time, and must
+//! change nothing on the server. The exception is a lock's `lost`, which releases the guard's node.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! short session has a timeout of 10 s.
@@ -69,7 +69,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
             let _label = PrintOnPanic(format!("{cause:?}, {}", query.name));
             let effects = case.run(Some(index));
             if query.releases_node && cause.node_survives() {
-                // An election's `lost` releases nothing, so a leader never gets here.
+                // `keeps_holding` is false here, because no query of an election releases its node.
                 assert!(!effects.has_node);
             } else {
                 assert_eq!(effects, baseline);
@@ -168,8 +168,9 @@ async fn let_driver_run(env: &TestEnv) {
     env.sleep_ms(1).await;
 }
 
-/// Ends all faults, and waits for the client to reconnect and clean up. The wait outlasts its
-/// back-off, and the 12 s of `late_write_wait`, which can delay a delete.
+/// Ends all faults, and waits for the client to reconnect and clean up. The client may delay a
+/// delete for 12 s (`Config::late_write_wait`), in case a stalled server still applies a lost
+/// write. The wait outlasts that delay, and the reconnect back-off.
 async fn recover(env: &TestEnv) {
     env.unblock_driver();
     env.heal_network();
@@ -185,18 +186,24 @@ async fn cause_loss(env: &TestEnv, cause: Cause, node: &str) {
         Cause::ThrottledSyncs => env.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp),
         Cause::Removed => {
             env.other_client.delete(node).await.unwrap();
-            return env.sleep_ms(1).await;
+            // Lets the watch event arrive.
+            env.sleep_ms(1).await;
         }
         Cause::Expired => {
             env.expire(&env.client);
             // The client learns of the expiry only when it has reconnected.
-            return env.sleep_ms(1_000).await;
+            env.sleep_ms(1_000).await;
         }
-        Cause::Closed => return env.client.close().await,
+        Cause::Closed => env.client.close().await,
     }
-    // The node still exists, but the guard is lost once the session could have expired. Loop in
-    // case a reply has extended that deadline. Use the other client's timer, because this client's
-    // driver may be blocked.
+    if cause.node_survives() {
+        wait_until_session_may_have_expired(env).await;
+    }
+}
+
+async fn wait_until_session_may_have_expired(env: &TestEnv) {
+    // Loop in case a reply has extended the deadline. Use the other client's timer, because
+    // this client's driver may be blocked.
     while let Some(valid_until) = env.client.valid_until().filter(|until| *until > env.now()) {
         env.other_client.sleep_until(valid_until).await.unwrap();
     }

@@ -54,7 +54,7 @@ fn a_deliberate_release_is_not_traced_as_a_loss() {
         let writer = RwLock::new(client, "/f").unwrap().write().await.unwrap();
         let lease = Semaphore::new(client, "/g", 1).unwrap().acquire().await.unwrap();
         let delivery = queue.take().await.unwrap();
-        // By now each holder watches its node.
+        // By now each holder watches its node, and could mistake its own delete for a loss.
         env.wait_for_retries().await;
 
         released.release().await.unwrap();
@@ -110,6 +110,7 @@ fn each_gain_and_end_of_leadership_is_traced() {
 #[test]
 fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
     record_recipes(async |env, recorder| {
+        // Without `CREATE` on its parent, the node cannot be created.
         env.other_client.set_acl("/app", &[Acl::anyone(Perms::READ | Perms::ADMIN)]).await.unwrap();
         let kept = KeptNode::new(&env.client, "/a").unwrap().keep();
         let failed = r#"WARN kept node failed path="/app/a" error=permission missing"#;

@@ -83,7 +83,7 @@ impl Simulation {
         let mut rng = Rng::new(seed);
         // Server ids must fit in a byte.
         let servers = rng.between(*config.servers.start(), *config.servers.end()).clamp(1, 200);
-        // For such a server, the first of its name's addresses does not answer.
+        // A server's name may resolve to several addresses, of which the first does not answer.
         let has_dead_address = |rng: &mut Rng| rng.once_in(4) && config.faults.contains(Fault::DeadAddress);
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);

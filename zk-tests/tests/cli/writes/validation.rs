@@ -71,8 +71,9 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
             // `x` is what a server shows in place of the hash to a client without `ADMIN`.
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
-            // An ACL for bob alone would lock this anonymous command out before it has finished the
-            // node. The message advises running it with any credentials.
+            // The new data is for bob alone, so the ACL must change first. That would keep this
+            // anonymous command from writing the data. With any credentials, it could add a
+            // temporary ACL entry for itself.
             Case {
                 last: with_acl("/mine", &[&full_access_for("bob")]),
                 code: exit::NO_AUTH,
@@ -125,7 +126,8 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
     let (server, zk) = in_memory();
     let source = empty_folder("at-the-limit");
     // The first round creates `/p/t/z`, and the second overwrites it. `overhead` is the size of
-    // that request without its data. A create is larger, because it carries an ACL.
+    // that request without its data: 38 bytes for a `multi` with one operation, and 6 for the path.
+    // A create adds 27 for the ACL `world:anyone`.
     for (options, overhead) in [("-p", 71), ("--overwrite", 44)] {
         let upload = |more: &str, size| {
             fs::write(source.join("z"), vec![1; size]).unwrap();
@@ -134,7 +136,7 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
         let before = server.dump("/");
 
         // The default limit of both client and server is one byte less than 1 MiB. `--max-size`
-        // raises only the client's.
+        // raises only the client's. The command then probes the server's limit before it writes.
         upload("", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "1048576 bytes"]);
         upload("--max-size 2M", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "jute.maxbuffer"]);
         assert!(server.dump("/") == before);
@@ -196,6 +198,8 @@ fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
 #[test]
 fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it() {
     let (server, _) = in_memory();
+    // `zk lock` passes on the exit code of its child, so it has a separate one for its own
+    // failures.
     for (line, code) in
         [("get /", exit::CONNECTION), ("lock --try /a -- true", exit::ZK_FAILED), ("lock --show /a", exit::ZK_FAILED)]
     {
@@ -206,6 +210,7 @@ fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it()
             if is_synced { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
         });
 
+        // Each timeout message has these words, as in "no reply in time".
         Zk::on(proxy.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
     }
 }

@@ -6,6 +6,8 @@
 //!
 //! Clients are numbered in the order in which they connect. Those from `set_up_nodes` and
 //! `Cluster::reliable` have numbers too, but get no faults.
+//!
+//! `run` panics if any run fails, so calling it is an assertion. `try_run` returns the failure.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
@@ -32,13 +34,14 @@ async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {
     Ok(())
 }
 
-/// The ten are the default faults that apply to a write. A fault that is injected both before and
-/// after the write counts twice.
+/// Each default [`Fault`] that applies to a write gets a run. `Isolated` and `Slow` get two, one
+/// before the write and one after it. That makes ten runs for each write.
 #[test]
 fn each_write_gets_ten_faults_unless_some_are_excluded() {
     let summary = Explorer::new().run(|cluster| create_nodes(cluster, 3));
     assert_eq!(summary.runs, FAULT_FREE_RUNS + 30);
     assert_eq!(summary.skipped, 0);
+    // This counts nondeterministic runs, which only `allow_differences` tolerates.
     assert_eq!(summary.differing, 0);
 
     // This removes three runs, because `Slow` is injected both before and after a write.
@@ -95,9 +98,11 @@ fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
             assert!(matches!(state, State::Connected { timeout, .. } if timeout.as_secs() == granted));
         }
         let client = set_up_nodes(&cluster, &[("/list/a", ""), ("/list/b", ""), ("/list/c", "")]).await?;
-        // TTL nodes are disabled, and child lists are not sorted.
+        // TTL nodes are disabled.
         let refused = client.create("/brief", b"").ttl(Duration::from_secs(5)).await.unwrap_err();
         assert_eq!(refused.code(), Some(ErrorCode::Unimplemented));
+        // A real server lists children in hash order. To expose code that expects a sorted list,
+        // this one moves every name from its sorted position.
         let (names, _) = client.get_children("/list").await?;
         assert!(names.iter().zip(["a", "b", "c"]).all(|(listed, sorted)| listed != sorted));
         Ok(())
@@ -220,6 +225,7 @@ fn the_names_that_recipes_make_are_the_same_in_each_run() {
     Explorer::new().run(async |cluster: Cluster| -> TestResult {
         let guard = Lock::new(&cluster.reliable().connect().await?, "/lock")?.acquire().await?;
         names.borrow_mut().insert(guard.path().to_owned());
+        // The lock's client gets no faults. This write does, so that there are several runs.
         Ok(ensure_node(&cluster.connect().await?, "/a").await?)
     });
 
@@ -259,6 +265,7 @@ async fn idle_workers(cluster: Cluster, checks: PeriodicChecks, seconds: u64) ->
     let admin =
         set_up_nodes(&cluster, &[("/app/workers", ""), ("/app/jobs/entries", ""), ("/app/jobs/taken", "")]).await?;
     if checks == PeriodicChecks::On {
+        // The ACL grants only `ADMIN`, so the read is denied. That turns the checks on.
         admin.create("/secret", b"").acl(&Acl::parse_list("world:anyone:a")?).await?;
         assert!(admin.get_data("/secret").await.is_err());
     }
@@ -267,6 +274,7 @@ async fn idle_workers(cluster: Cluster, checks: PeriodicChecks, seconds: u64) ->
         let kept = KeptNode::new(&client, &format!("/workers/{name}"))?.keep();
         let lock = Lock::new(&client, &format!("/{name}"))?;
         let queue = WorkQueue::new(&client, "/jobs")?;
+        // The queue is empty, so `take` never returns. The tuple keeps the node and the lock alive.
         tokio::spawn(async move { (kept, lock.acquire().await, queue.take().await) });
     }
     sleep_secs(seconds).await;
@@ -286,7 +294,7 @@ fn periodic_checks_are_not_injection_points() {
     let small_budget = 3;
     let one_minute_with_checks = possible_runs(usize::MAX, PeriodicChecks::On, 60);
     let ten_minutes_without_checks = possible_runs(small_budget, PeriodicChecks::Off, 600);
-    // Neither the checks nor a longer idle time add runs.
+    // If checks added runs, the first number would grow. If idle time did, the second would.
     assert_eq!(one_minute_with_checks, ten_minutes_without_checks);
 
     // The workers also stay registered under the other kinds of fault: `run` panics if the

@@ -53,6 +53,7 @@ impl MirroredTrees<'_> {
         for QuotaDifference { path, first: source, second: target } in &comparison.quotas {
             change::print_property(output, path, "quota", limits(target.as_ref()), limits(Some(source)))?;
         }
+        // If the output is a closed pipe, a failed check is still reported.
         result_after_printing(output.flush(), self.check(plan, &comparison).err())
     }
 
@@ -61,8 +62,8 @@ impl MirroredTrees<'_> {
         let (plan, comparison) = self.plan(progress, |_| Ok(()))?;
         let checked = self.check(plan, &comparison)?;
         // Update existing quotas first, because their old limits may be too low for the writes.
-        // Create missing quotas last: advancing a counter creates temporary children, which could
-        // exceed them.
+        // Missing quotas can wait until the end. They then cannot reject the temporary children
+        // with which the writes advance a counter.
         let (changed, missing): (Vec<_>, Vec<_>) = comparison.quotas.iter().partition(|quota| quota.second.is_some());
         changed.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
         checked.write(&self.totals)?;
@@ -111,6 +112,7 @@ impl MirroredTrees<'_> {
     ) -> Result<(WritePlan<'_>, Comparison), Failure> {
         let mut plan = self.new_plan()?;
         let mut comparison = Comparison::default();
+        // The ancestors of the target's root may be missing too.
         plan.add_parents();
         if !self.args.no_quotas {
             comparison.quotas = compare_quotas(self.source, self.target)?;
@@ -190,10 +192,13 @@ impl MirroredTrees<'_> {
         self.target.session.add_context(failure.about(self.target.path))
     }
 
-    /// Asks at a terminal before most of the target is deleted, as when the trees are swapped.
+    /// Guards against a mistyped command that would delete more than half of the target:
     ///
-    /// If no user can be asked, the deletions are allowed, unless a subtree would replace a whole
-    /// ensemble, as in `zk mirror /app /$UNSET`. `--max-deletes` turns off both safeguards.
+    /// * The source and the target may be swapped. So the user, if there is one, must confirm.
+    /// * An unset variable may have left `/` as the target, as in `zk mirror /app /$UNSET`. So a
+    ///   subtree never replaces a whole ensemble without a confirmation.
+    ///
+    /// With `--max-deletes`, the user has said how many deletions are fine, so neither applies.
     fn confirm_deletions(&self, comparison: &Comparison) -> Result<(), Failure> {
         let deletes_majority = comparison.deletions * 2 > comparison.nodes_below_target_root();
         if !deletes_majority || self.args.max_deletes.is_some() {
@@ -203,25 +208,33 @@ impl MirroredTrees<'_> {
             format!("{}{}", session.client.servers(), session.client.root().to_server(path))
         });
         let facts = format!("the source is {source}, the target {target}: {}", comparison.describe_deletions());
-        // With a chroot, a target of `/` is only a subtree, so this compares the path on the
-        // server.
-        let replaces_ensemble =
-            self.source.path != "/" && self.target.session.client.root().to_server(self.target.path) == "/";
-        // A redirected standard error suggests an unattended script. It is asked only if the target
-        // is `/`, with or without a chroot, because an empty variable may have left that path.
-        let should_ask = io::stderr().is_terminal() || self.target.path == "/";
-        // `confirm` also returns `None`, with `--yes` or if standard input is not a terminal.
-        // `Answer::No` is its answer if the question times out.
-        let answer = if should_ask { self.prompt.confirm(&facts, Answer::No)? } else { None };
-        if answer == Some(Answer::No) {
-            return Err(self.refusal("the deletions were not confirmed"));
+        match self.ask_about_deletions(&facts)? {
+            Some(Answer::No) => Err(self.refusal("the deletions were not confirmed")),
+            None if self.replaces_ensemble_with_subtree() => {
+                let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
+                Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"))
+            }
+            Some(Answer::Yes) | None => Ok(()),
         }
-        let was_asked = answer.is_some();
-        if replaces_ensemble && !was_asked {
-            let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
-            return Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"));
+    }
+
+    /// Returns the user's answer, or `None` if no question was asked. That is always so with
+    /// `--yes`, or if standard input is not a terminal.
+    fn ask_about_deletions(&self, facts: &str) -> Result<Option<Answer>, Failure> {
+        // A question would hold up an unattended script. That is worth risking only if the target
+        // looks like the result of an unset variable.
+        let seems_unattended = !io::stderr().is_terminal();
+        let is_target_suspicious = self.target.path == "/";
+        if seems_unattended && !is_target_suspicious {
+            return Ok(None);
         }
-        Ok(())
+        let answer_on_timeout = Answer::No;
+        self.prompt.confirm(facts, answer_on_timeout)
+    }
+
+    fn replaces_ensemble_with_subtree(&self) -> bool {
+        // Below a chroot, a target of `/` is only a subtree. So compare its path on the server.
+        self.source.path != "/" && self.target.session.client.root().to_server(self.target.path) == "/"
     }
 }
 

@@ -51,8 +51,8 @@ enum Input {
     SessionOver,
 }
 
-/// After this many consecutive reads lost to a disconnect, the read itself is the likely cause. A
-/// rolling restart of five servers loses fewer.
+/// After this many consecutive reads lost to a disconnect, the read itself is the likely cause: its
+/// reply may be too large for the network. A rolling restart of five servers loses fewer.
 const SUSPICIOUS_LOST_READS: u32 = 6;
 
 struct Task {
@@ -62,7 +62,7 @@ struct Task {
     path: String,
     client: Background,
     is_connected: bool,
-    /// Uses the slow schedule for retries of many nodes, `Backoff::TREE`.
+    /// The delay before a failed read is retried: from 1 s to 64 s (`Backoff::TREE`).
     backoff: Backoff,
     lost_reads: u32,
 }
@@ -131,7 +131,7 @@ impl Task {
         }
         self.backoff.reset();
         // The session restores the watch, but the server may not accept it. So read anyway.
-        // After an error, only a full read shows that the data is readable again.
+        // After an error (`trouble`), only a full read shows that the data is readable again.
         let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
         self.start_read(cached, waiting)
     }

@@ -38,7 +38,7 @@ pub(crate) struct DeletedEntry {
 }
 
 /// A background job that removes `receipt`, and recreates `entry` in the same transaction. It ends
-/// with the session: without the receipt, the client cannot tell whether it deleted the entry.
+/// with the session: the receipt is ephemeral, and nothing else shows who deleted the entry.
 #[derive(Clone)]
 pub(super) struct PutBack {
     pub(super) receipt: String,

@@ -10,8 +10,8 @@
 //! lists what each request waits for.
 //!
 //! A trial that is not refused *proves* that the server supports the operation and all older ones.
-//! The session remembers this per server, so it waits at most once for each ZooKeeper release whose
-//! operations it uses.
+//! The session remembers this per server. After one `addWatch`, for example, no operation of
+//! ZooKeeper 3.6 or older is a trial.
 //!
 //! For example, `setData`, the first `addWatch` and `delete` are queued. The [`Gate`] admits
 //! `setData`, and closes until its reply. It then admits `addWatch`, and `delete` waits for that
@@ -115,7 +115,8 @@ impl Gate {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
-            // A resendable multi is no write, and its refusal causes no disconnect.
+            // A refused multi causes no disconnect. So if it is resendable, it is as safe as a
+            // read.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }
@@ -146,7 +147,7 @@ impl Gate {
     #[inline]
     fn request_to_wait_for(&self, kind: Kind, required_op: OpSet) -> Option<SentRequest> {
         // Trials of the same operation may be in flight together. A server that refuses the first
-        // cannot apply the next either, because that needs the same operation.
+        // cannot apply the next either. `last_write` can be such a trial too.
         let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
         match kind {
             Kind::Read => None,
@@ -210,7 +211,8 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
     matches!((sent, oldest_in_flight), (Some(sent), Some(oldest)) if oldest <= sent)
 }
 
-/// Setting a watch is not a write, because the watch ends with the connection.
+/// Setting a watch is not a write, because the watch ends with the connection. The session's own
+/// requests are safe to lose, except `Close`. An `Orphan` is a request whose caller has given up.
 fn is_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {

@@ -38,7 +38,8 @@ pub(in crate::session) struct SendQueue<T> {
     pub(super) hole_bytes: usize,
     /// The bytes of the frames that wait or are kept.
     pub(in crate::session) bytes: usize,
-    /// The large payloads of the request that is being [encoded](super::submit::draft).
+    /// The large payloads of the request that is being [encoded](super::submit::draft). They stay
+    /// outside `buffer`, and are *spliced* into the frame when it is sent.
     pub(super) splices: Vec<Splice>,
 }
 
@@ -87,7 +88,7 @@ impl<T> SendQueue<T> {
         self.entries.iter().filter(|entry| !entry.is_withdrawn())
     }
 
-    /// Queues a sent request again, in its original position.
+    /// Queues a sent request again, in its original position. `bytes` still includes its frame.
     pub(in crate::session) fn put_back(&mut self, mut entry: Entry<T>) {
         debug_assert!(entry.keeps_frame(), "there is nothing to send again");
         // The entry was the first read of a `multiRead`. Make it a plain read again, which every
@@ -105,10 +106,12 @@ impl<T> SendQueue<T> {
         }
     }
 
-    /// Patches the watch flag or watch mode of queued requests, which is their last byte, so that
-    /// they do not replace a restored watch on the server. Visits the entries in order, and skips
-    /// one if `new_byte` returns `None`. A patched frame must have no spliced payload, because that
-    /// is not in `buffer`.
+    /// Overwrites the last byte of each frame for which `new_byte` returns one, in queue order.
+    /// Such a frame must not end with a spliced payload.
+    ///
+    /// That byte is a read's watch flag, or the mode of an `addWatch`. Before 3.9, a server keeps
+    /// only the last mode set on a path. So an unpatched request could replace a watch that the
+    /// session has just restored after a reconnect.
     pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {

@@ -2,8 +2,8 @@
 //! open. This applies only to replies to the application's requests. Any other oversized frame is a
 //! protocol violation, and causes a disconnect.
 //!
-//! The session also disconnects after 20 s without *progress*. Part of a frame counts as progress
-//! from 16 KiB, or from 1/256 of the frame if that is more.
+//! The session also disconnects after 20 s without *progress*. Within a frame, progress means that
+//! another 16 KiB have arrived, or 1/256 of the frame if that is more.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
