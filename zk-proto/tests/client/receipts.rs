@@ -65,6 +65,8 @@ async fn create_many_ephemerals(env: &TestEnv) {
 fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
     run(async |env| {
         let queue = exact_queue(&env.client, &long_path(0)).await;
+        // Close just after the burst has begun. A closing client still sends its queued writes, so
+        // it must also keep deleting their receipts.
         let close = async {
             env.sleep_ms(1).await;
             env.client.close().await;
@@ -74,6 +76,7 @@ fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
 
         assert!(peak < MAX_BYTES, "{peak}");
         assert_eq!(env.children(queue.path()).len(), BURST);
+        // Closing has not given up on any write.
         assert_eq!(env.client.metrics().abandoned_writes, 0);
     });
 }
@@ -114,7 +117,8 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
             env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
-        // Normally the recipe looks its marker up before deleting it, starting with a `sync`.
+        // Normally the background task looks the marker up before deleting it, starting with a
+        // `sync`. So a `Delete` right after the write can only be an early delete.
         assert_eq!(request_after_write().await, Some(OpCode::Sync));
         create_many_ephemerals(&env).await;
         assert_eq!(request_after_write().await, Some(OpCode::Delete));
@@ -169,8 +173,9 @@ fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() 
         let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
 
         assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
-        // Once more than 1,024 requests are queued, each further put also tests whether it may
-        // delete its receipt, and fails. Only the puts before that leave a receipt.
+        // In a burst, the first refused delete would come only after all puts. So once more than
+        // 1,024 requests are queued, each further put also tests whether it may delete its receipt,
+        // and fails. Only the puts before that leave a receipt.
         assert_eq!(env.ephemerals().len(), 1_025);
     });
 }

@@ -221,6 +221,7 @@ fn a_session_survives_a_dns_outage() {
         assert!(driven.run_until_connected() <= Duration::from_millis(150), "the cached address is used");
     }
 
+    // One lookup for the first connect, and one that all five reconnects share.
     assert_eq!(driven.net.state().lookups, 2, "the hanging lookup is not restarted");
 }
 

@@ -69,7 +69,8 @@ fn the_server_decides_whether_an_acl_is_valid_or_locks_the_caller_out() {
 fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
     on_each_server("acl-repair", |zk| {
         zk.run_with_stdin("shell", "create -p /t/a/b/c\ncreate /t/d\nacl set -R /t world:anyone:a").ok();
-        // With this ACL the caller still could not list the children, so nothing is changed.
+        // The caller now lacks `READ`. An ACL for eve would not let it list the children either, so
+        // nothing is changed.
         zk.run(&format!("acl set -R /t {}", full_access_for("eve")))
             .fails(exit::NO_AUTH, &["0 nodes have the new list"]);
 
@@ -103,10 +104,11 @@ fn acl_set_continues_after_a_disconnect() {
         Case { option: "-R", acl: "world:anyone:r", code: 0, changed_nodes: 3 },
         // The resent write fails with `BadVersion`, but `zk` can read the new ACL.
         Case { option: "--version 0", acl: "world:anyone:ra", code: 0, changed_nodes: 1 },
-        // The new ACL locks the anonymous caller out. But the walk of `-R` has read the node before
-        // the write, so the lock-out itself shows that the write was applied.
+        // The new ACL locks the anonymous caller out. With `-R`, `zk` could read the node before
+        // the write and cannot now, which shows that the write was applied. It still reaches all
+        // three nodes, because it sets children before their parents.
         Case { option: "-R", acl: bob.as_str(), code: 0, changed_nodes: 3 },
-        // The same lock-out, but without a walk to compare with: the outcome remains unknown.
+        // The same lock-out, but without an earlier read to compare with: the outcome is unknown.
         Case { option: "--version 0", acl: bob.as_str(), code: exit::CONNECTION, changed_nodes: 1 },
     ] {
         let (server, zk) = in_memory();
@@ -121,6 +123,8 @@ fn acl_set_continues_after_a_disconnect() {
     }
 }
 
+/// `-R` reports a node as skipped if it may not set its ACL. Here, the resent write gets `NoAuth`
+/// only because the first one was applied and has removed the caller's `ADMIN`.
 #[test]
 fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
     struct Case {

@@ -159,6 +159,7 @@ fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
 }
 
+/// Docker's host names may contain underscores, but a Java server refuses such a name in SNI.
 #[test]
 fn a_name_with_an_underscore_is_verified_but_not_sent() {
     // Returns the SNI name in the ClientHello.

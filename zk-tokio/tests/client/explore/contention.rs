@@ -49,7 +49,7 @@ enum Sessions {
     Shared,
 }
 
-/// Measures each number of [`WORKER_COUNTS`], with a session for each or one for all.
+/// Runs `work` in every worker, and measures the throughput for each of [`WORKER_COUNTS`].
 async fn measure_throughputs<F>(sessions: Sessions, work: impl Fn(Client, OperationCounter) -> F) -> Vec<Throughput>
 where
     F: Future<Output = ()> + Send + 'static,

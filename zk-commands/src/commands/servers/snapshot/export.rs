@@ -156,6 +156,7 @@ fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
     let mut finder = LagFinder::of_source(NOT_KEEPER);
     for (path, node) in nodes {
+        // `LagFinder` compares a tree with its copy. Here, only a later import creates the copy.
         let existing_copy = None;
         finder.visit(path, &node.client_stat(), existing_copy);
     }

@@ -4,14 +4,17 @@
 //! A test simulates a watch event with `queue_read`, `queue_deletion` or `child_watch_fired`, and
 //! a reconnect with `start_resync`. A *resync* rereads every node, and the mirror is *complete*
 //! once it has all the answers. Reads are taken in the order in which they were queued.
+//!
+//! With `WatchMode::Recursive`, one watch reports all changes in the tree. With `PerNode`, each
+//! read sets a one-shot watch.
 
 use bytes::Bytes;
 
 use super::{reads::Answer, *};
 use crate::{Zxid, code::ErrorCode, record::Stat};
 
-/// A resync compares the `Stat` of larger nodes first. The nodes here are empty, so any value
-/// works.
+/// If a node has more data than this, a resync rereads the data only if the `Stat` has changed. The
+/// nodes here are empty, so any value works.
 const MAX_REREAD_BYTES: usize = 0;
 
 /// Returns an empty mirror of `/r` that has begun its first resync, with ample depth and window.
@@ -19,7 +22,8 @@ fn mirror(watch_mode: WatchMode) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
     let window = 64;
-    let mut mirror = Mirror::new(scope, watch_mode, window, HashKey::new([1, 2]));
+    let any_key = HashKey::new([1, 2]);
+    let mut mirror = Mirror::new(scope, watch_mode, window, any_key);
     mirror.start_resync(MAX_REREAD_BYTES);
     mirror
 }
@@ -91,7 +95,7 @@ fn loaded(watch_mode: WatchMode) -> Mirror {
 }
 
 #[test]
-fn a_tree_is_read_from_the_root_and_a_recursive_watch_saves_the_lists_of_leaves() {
+fn a_tree_is_read_from_the_root_and_leaves_are_not_listed_under_a_recursive_watch() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
         assert_eq!(visible(&loaded(watch_mode)), [("/r", 1, 1), ("/r/a", 2, 2), ("/r/a/b", 3, 3)]);
     }
@@ -131,10 +135,13 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
+/// A deletion event can stand in for the answer to a resync's read, but not if a later event has
+/// reported a new node at that path. The mirror would otherwise be complete without that node.
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = loaded(WatchMode::Recursive);
-    // A resync starts while a read of the root is in flight, and the root is recreated.
+    // Set up a resync that waits only for the root. It starts while a read of the root is in
+    // flight, and the root is then recreated without children.
     mirror.queue_read("/r", ReadKind::Node);
     let earlier = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
@@ -145,7 +152,9 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
-    // The root is deleted once more, and recreated before the mirror has applied that deletion.
+
+    // The root is deleted once more, and recreated before the mirror has applied that deletion. So
+    // this `Absent` is outdated, and the mirror has to ask the server.
     mirror.queue_deletion("/r");
     let deletion = mirror.take_next_read().unwrap();
     mirror.queue_read("/r", ReadKind::Node);
@@ -195,14 +204,16 @@ fn many_events_during_a_read_cause_one_more_read() {
 fn a_replaced_node_is_removed_and_added_with_its_children() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
         let mut mirror = loaded(watch_mode);
-        // Without their child watches, as after an expiry, the lists must be watched anew.
+        // Simulate an expired session, whose child watches are gone and have reported nothing.
         mirror.forget_watches();
         mirror.start_resync(MAX_REREAD_BYTES);
-        // `/r/a` was deleted and recreated with another child. Only its zxids show that.
+        // `/r/a` was deleted and recreated with another child. Only its zxids show that. The root's
+        // `cversion` counts three changes: create, delete and create.
         answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
         // The old `/r/a/b` and `/r/a` are removed, and the new `/r/a` is added.
         assert_eq!(changed(&mut mirror), ["/r/a/b", "/r/a", "/r/a"]);
+        // The resync had queued this read before it removed the node.
         answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(12, 12, 1, 13)));
@@ -215,16 +226,19 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
     }
 }
 
-/// Servers that were restored from a backup show older states, and reuse zxids. Here, zxid 3 has
-/// now created `/r/a/c` instead of `/r/a/b`. Only the child list reveals that.
+/// Servers that were restored from a backup show older states, and reuse zxids. So a resync must
+/// accept a lower `mzxid`, and must not take an unchanged `pzxid` for an unchanged child list.
+///
+/// The answers are made up to isolate these two rules. No real tree would give all of them.
 #[test]
 fn a_resync_lists_again_and_accepts_older_states() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
         let mut mirror = loaded(watch_mode);
         mirror.start_resync(MAX_REREAD_BYTES);
         answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
-        // The child counters are the same, and the data is older.
+        // The `mzxid` goes back from 2 to 1, while the child counters stay the same.
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
+        // `b` still looks unchanged, so that only the child list can reveal that `c` replaces it.
         answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
@@ -233,6 +247,7 @@ fn a_resync_lists_again_and_accepts_older_states() {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
         assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 2, 1), ("/r/a/c", 3, 3)]);
+        // `/r/a` is updated, `/r/a/b` is removed, and `/r/a/c` is added.
         assert_eq!(changed(&mut mirror), ["/r/a", "/r/a/b", "/r/a/c"]);
     }
 }

@@ -1,7 +1,8 @@
 //! Deletes a [`KeptNode`](super::KeptNode): a node that the client recreates if it is missing.
 //!
-//! One `delete` is not always enough. If an earlier `create` got no reply, a stalled server can
-//! still apply it, and the node reappears. A [`LateWriteTracker`] knows how long that is possible.
+//! One `delete` is not always enough. A stalled server can still apply a *lost* write, one that got
+//! no reply. A late `create` brings the node back, and a late `delete` removes the next node at the
+//! path. A [`LateWriteTracker`] knows how long to wait for such writes.
 //!
 //! * For a persistent node, the call waits that long, and deletes the node again if necessary.
 //! * For an ephemeral node, a background task does that; see [`ephemeral`].
@@ -61,7 +62,8 @@ impl StepContext {
     async fn remove_persistent(&self) -> Result<(), Error> {
         let client = &self.client;
         let lost_creates = &self.spec.lost_creates;
-        // The tracker of the oldest lost create covers all later requests too.
+        // A tracker covers all writes since it began. It must cover any lost creates, and the
+        // deletes below, which can be lost too.
         let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
         let remove = || async {
             let context = Self { session: wait_for_session(client).await?, ..self.clone() };
@@ -69,15 +71,17 @@ impl StepContext {
         };
         retry_in_any_session(client, remove).await?;
 
-        // `delete_if_owned` waits only if it finds a node. If it found none, a lost create may
-        // still bring one, so wait for that here.
-        let has_lost_create = lost_creates.oldest_tracker().is_some();
-        let has_waited = has_lost_create && tracker.wait_out_stall(client).await;
-        if !has_waited {
-            // No create can arrive late, so the result above is final.
+        // `delete_if_owned` waits only if it finds a node, but a lost create may still bring one.
+        if lost_creates.oldest_tracker().is_none() {
             return Ok(());
         }
-        // A lost create may have been applied during the wait. Its data identifies the node.
+        let has_waited = tracker.wait_out_stall(client).await;
+        if !has_waited {
+            // No server has stalled, or the time to wait for it is already over.
+            return Ok(());
+        }
+        // The path was free during the wait, so a node there may now be another client's. Delete it
+        // only if it has the data of a lost create.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
         if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
             retry_in_any_session(client, remove).await?;
@@ -85,8 +89,8 @@ impl StepContext {
         Ok(())
     }
 
-    /// Deletes the node, once a stalled server can no longer apply an earlier write. A late create
-    /// would bring the node back, and a late delete would remove the next node at this path.
+    /// Deletes the node after waiting for late writes. [`ephemeral`] uses this too. The caller has
+    /// to retry after a connection error.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // The `sync` makes this read show all earlier writes, except those that a stalled server

@@ -1,4 +1,7 @@
-//! Unit tests of `recipes::partitioner::division`.
+//! Tests how the members of a partitioner divide the partitions among themselves.
+//!
+//! `divide` returns the owner of each partition, as an index into the members. Members compare a
+//! `fingerprint` to check that they all divide the same set.
 
 use super::*;
 

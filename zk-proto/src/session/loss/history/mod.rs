@@ -1,8 +1,8 @@
 //! Records the facts that explain why a connection or session was lost.
 //!
-//! An *outage* lasts from `record_disconnect` to `end_outage`, which turns the facts into a
-//! [`SessionReport`]. For example: the driver ran 12 s late, the server hung up, and the session
-//! had expired. The report concludes that the program stalled.
+//! An *outage* lasts from `record_disconnect` to `end_outage` (in [`reports`]), which turns the
+//! facts into a [`SessionReport`]. For example: the driver ran 12 s late, the server hung up, and
+//! the session had expired. The report concludes that the program stalled.
 //!
 //! The *driver* is the event loop that runs the session. `last_confirmed` is the last time at which
 //! a server is known to have heard from the client. Nothing before it can have caused a loss.
@@ -24,10 +24,10 @@ use crate::{
     session::DisconnectReason,
 };
 
-/// Shorter delays of the driver are not counted.
+/// Shorter delays of the driver are left out of the metrics.
 pub(in crate::session) const MIN_LATENESS: Duration = Duration::from_millis(10);
 
-/// Shorter delays and jumps of the clock cannot contribute to a loss.
+/// Shorter delays and clock jumps cannot contribute to a loss, so they do not become facts.
 const MIN_RECORDED_DELAY: Duration = Duration::from_millis(250);
 
 /// A full log keeps its `FIRST_FACTS`, which show how an outage began, and the latest ones.
@@ -71,6 +71,7 @@ impl History {
         }
     }
 
+    /// Returns the sum of the driver's recorded delays after `since`.
     #[cfg(feature = "recipes")]
     pub(crate) fn late_since(&self, since: Instant) -> Duration {
         let facts = self.log.iter().flat_map(|log| &log.facts);
@@ -95,8 +96,10 @@ impl History {
     pub(crate) fn record_disconnect(&mut self, lost: LostLink) {
         let log = self.log();
         log.forget_harmless_facts(Some(lost.last_confirmed));
-        let silent = lost.at.saturating_since(lost.last_heard);
-        log.add(lost.at, FactKind::Disconnected { server: lost.server.clone(), reason: lost.reason.clone(), silent });
+        let silent_for = lost.at.saturating_since(lost.last_heard);
+        let fact =
+            FactKind::Disconnected { server: lost.server.clone(), reason: lost.reason.clone(), silent: silent_for };
+        log.add(lost.at, fact);
         log.lost = Some(Box::new(lost));
     }
 
@@ -127,6 +130,7 @@ impl History {
         if lost.link != link {
             return;
         }
+        // The facts cover only this outage, so this finds the disconnect that began it.
         for fact in facts {
             if let FactKind::Disconnected { reason, .. } = &mut fact.kind {
                 reason.clone_from(&error);
@@ -135,6 +139,7 @@ impl History {
         lost.reason = error;
     }
 
+    /// Returns a server that has repeatedly closed connections without answering.
     pub(crate) fn server_that_keeps_closing(&self) -> Option<&Server> {
         server_that_keeps_closing(&self.log.as_deref()?.facts)
     }
@@ -196,10 +201,12 @@ impl History {
         );
     }
 
+    /// Returns the driver's delays, for the metrics.
     pub(crate) fn late_runs(&self) -> Histogram {
         self.log.as_deref().map(|log| (&log.driver_delays).into()).unwrap_or_default()
     }
 
+    /// Returns the number of losses for each cause.
     pub(crate) fn losses(&self) -> Vec<(&'static str, u64)> {
         self.log.as_deref().map(|log| log.losses_by_cause.clone()).unwrap_or_default()
     }
@@ -213,7 +220,7 @@ impl Log {
         self.facts.push(Fact { at, kind });
     }
 
-    /// Forgets the facts up to `last_confirmed`, except during an outage.
+    /// Forgets the facts up to `last_confirmed`. During an outage, keeps all for its report.
     fn forget_harmless_facts(&mut self, last_confirmed: Option<Instant>) {
         if let (None, Some(last_confirmed)) = (&self.lost, last_confirmed) {
             self.facts.retain(|fact| fact.at > last_confirmed);

@@ -135,17 +135,21 @@ fn each_read_of_a_bundle_gets_its_own_result() {
 
     let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
     assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    // Like any reply, that of a bundle tells the session the server's zxid.
     assert_eq!(pair.session().last_zxid().0, pair.zxid);
     assert_eq!(read_counts(&pair), (ok_before + 2, errors_before + 2));
     let metrics = pair.session().metrics();
+    // The metrics show only `getData`, and no `multiRead`.
     assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
     assert_eq!(metrics.in_flight, 0);
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);
 }
 
+/// Requests keep their order, so one that cannot be bundled ends a bundle. A `multiRead` cannot
+/// contain a write, an `exists` or a `getChildren2`. The watched read has no declared size.
 #[test]
-fn only_plain_reads_that_follow_each_other_share_a_frame() {
+fn only_consecutive_bundleable_reads_share_a_frame() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "ab");
     submit_write(&mut pair, 'w');
@@ -268,7 +272,8 @@ fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
     submit_reads(&mut pair, "ab");
     pair.flush();
     pair.reconnect();
-    // Bundles now restart at size 1, and grow by one after every 32 reads.
+    // Bundles now restart at size 1, and grow by one after every 32 new reads. Resent reads do not
+    // count. The paths vary, because equal reads would appear only once in a bundle.
     submit_reads(&mut pair, &"cdefgh".repeat(12)[..32 + 32 + 3]);
 
     let frames = abbreviate(&pair.take_requests());
@@ -393,6 +398,7 @@ fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     let mut pair = Pair::connected();
     submit_reads(&mut pair, "a");
     assert_eq!(abbreviate(&pair.take_requests()), ["a"]);
+    // The first bundle need not wait for the reply to `a`, because `a` can be resent.
     submit_reads(&mut pair, "bc");
     submit_write(&mut pair, 'w');
     let sent = pair.take_request();
@@ -441,6 +447,7 @@ fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
     answer_bundle(&mut pair, &sent, &[Ok(b"1")]);
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
+    // Too few results make the reply malformed, so the session falls back to single reads.
     assert_eq!(abbreviate(&pair.take_requests()), ["b", "c"]);
 }
 
@@ -502,6 +509,8 @@ fn an_error_in_a_results_header_fails_only_that_read() {
 
     let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
     assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    // The session has its own parser for bundles. `MultiResponse` must read and write this form
+    // too.
     let decoded: MultiResponse = Decoder::new(body.clone().into()).get().unwrap();
     assert_eq!(decoded.entries[0].body, MultiResult::Error(ErrorResponse { err: ErrorCode::NoNode }));
     assert_eq!(record(&decoded), body);
@@ -569,6 +578,7 @@ fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
 
 #[test]
 fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
+    // The write takes one slot, and so does each read, even within a bundle.
     for (limit, expected) in [(4, "(abc)"), (2, "a")] {
         let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = limit);
         submit_write(&mut pair, 'w');
