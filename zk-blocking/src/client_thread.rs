@@ -171,24 +171,26 @@ impl ClientThread {
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // Returning is safe: the current owner will send the caller's request. It was either
-        // notified of the request, or took over after the request was queued.
+        // If the loop has an owner, returning is safe: that thread will send the caller's request.
+        // It was either notified of the request, or took over after the request was queued. Without
+        // an owner, `wake` may have notified no thread, so even a caller that is done must run the
+        // driver.
         if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
         let should_stop = || is_done() || (self.outstanding_replies)() != 1;
         let mut event_loop = self.take_over();
         self.run_loop_until(&mut event_loop, Owner::Caller { deadline }, should_stop);
-        // The background thread may have cleared the flag meanwhile.
+        // Renew the reservation from `take_over`, which the background thread may have cleared.
         self.is_reserved_for_callers.store(true, SeqCst);
         drop(event_loop);
 
         // If work remains, the background thread takes over at once. Otherwise it only has to
         // resume its periodic check, and takes over after `TAKEOVER_DELAY`.
-        let is_parked = self.is_background_parked.swap(false, SeqCst);
+        let was_parked = self.is_background_parked.swap(false, SeqCst);
         if !is_done() || (self.outstanding_replies)() > 0 {
             self.hand_over_to_background();
-        } else if is_parked {
+        } else if was_parked {
             self.unpark_background();
         }
     }

@@ -6,7 +6,7 @@ use crate::code::OpCode;
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn time_out(&mut self, request: RequestId) {
         if let Some(removed) = self.dequeue_request(request) {
-            // A write that fails while the client is closing counts as abandoned.
+            // The statistics count the writes that fail without a reply while the client closes.
             self.count_if_abandoned(removed.op);
             // The request may have been sent on an earlier connection, and queued for a resend.
             let sent = if removed.sent { Sent::Perhaps } else { Sent::No };
@@ -21,7 +21,7 @@ impl<T, W: Clone> Session<T, W> {
             let watch = entry.watch();
             let tag = entry.orphan();
             if let Some(watch) = watch {
-                // The watch is in the registry, so this creates nothing.
+                // The registry is allocated with the first watch, so it already exists.
                 self.watches.get_or_create().give_up(watch);
             }
             self.report_time_out(op, tag, Sent::Perhaps);

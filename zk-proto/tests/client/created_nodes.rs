@@ -156,6 +156,8 @@ fn transactions_and_time_leases_accept_an_acl() {
     run_with(with_default_acl, async |env| {
         let written = transact_owned(&env.client, RetryPolicy::never(), async |mut nodes| {
             nodes.write("/a", "1")?;
+            // The ACL applies to the earlier write too, and the read shows that setting it keeps
+            // that write.
             nodes.acl(&marked_acl(1));
             nodes.read("/a").await
         });
@@ -179,7 +181,8 @@ fn transactions_and_time_leases_accept_an_acl() {
 fn default_acl_by_path_gets_the_path_with_its_chroot() {
     let choose = |path: &str| match path {
         "/services" => Some(Acl::open()),
-        // The sequential node below. Its name is only a number, which the function does not get.
+        // A sequential node is looked up without its number, because only the server knows that. So
+        // this arm matches `/services/app/0000000000`.
         "/services/app/" => Some(marked_acl(1)),
         "/services/app/own" => Some(marked_acl(2)),
         _ => None,
@@ -307,9 +310,12 @@ fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<Str
         let top_level = env.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
         drop(running);
         env.client.close().await;
-        // The keys of `acls_by_path` serve as a list of all nodes.
+        // A container is deleted only once it is empty, so delete the leaves, such as queue
+        // entries. The keys of `acls_by_path` serve as a list of all nodes.
         for path in env.acls_by_path().keys() {
-            if env.other_client.exists(path).await.unwrap().is_some_and(|stat| stat.cversion == 0) {
+            let never_had_children =
+                env.other_client.exists(path).await.unwrap().is_some_and(|stat| stat.cversion == 0);
+            if never_had_children {
                 env.other_client.delete(path).await.unwrap();
             }
         }
@@ -343,8 +349,9 @@ fn an_option_makes_the_ancestors_containers_too() {
 
     top_level.retain(|top| remaining.contains(top));
     top_level.sort();
-    // The option applies only to the ancestors of a recipe's nodes, so not to `ensure_path`. The
-    // others never become empty, because they have a descendant that is not a container:
+    // Seven top-level nodes survive. `/ensure_path` is persistent, because the option applies only
+    // to the ancestors of a recipe's nodes. The other six are containers that never become empty,
+    // because they have a descendant that is not a container:
     // * Delay and id queues have no UUID in their entry names. Their node must stay, or sequence
     //   numbers would restart and names would repeat.
     // * `/kept/ttl` has a TTL, which has not run out.

@@ -41,6 +41,7 @@ fn a_malformed_reply_fails_only_its_own_request() {
     let mut bad = ManualTask::pending(client.set_data("/a", b""));
     let mut good = server.start(client.set_data("/b", b""));
 
+    // The first reply lacks the `Stat` that `setData` must return.
     server.answer(&EmptyRecord);
     server.answer(&SetDataResponse { stat: Stat::default() });
 
@@ -259,6 +260,7 @@ fn a_call_that_waits_for_room_fails_when_the_session_ends() {
     let next = client.get_data("/next").send();
     assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
     drop(pending);
+    // The client replaces the expired session. Any new id would do.
     server.connect(SessionId(0x99));
     assert_eq!(server.pending_paths(), ["/next"]);
     drop(next);

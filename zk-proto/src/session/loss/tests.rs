@@ -1,5 +1,10 @@
 //! Tests how the client infers the cause of an outage from its failed attempts to reconnect.
 //!
+//! The input is the lost connection, and a log of `Fact`s such as failed dials. The result is a
+//! `Verdict`: a cause that is *certain* if the facts allow no other, and otherwise only *likely*. A
+//! connection or dial ends with `Silence` if it times out, and with `Hangup` if the transport fails
+//! without an error text.
+//!
 //! The servers are "a", "b" and "c". All times are in seconds. The client last heard from its
 //! server (by default "a") at 10 s, with a session timeout of 6 s, and has then lost the
 //! connection.
@@ -45,6 +50,7 @@ fn closed_handshakes(times: u32, last: Instant) -> Fact {
     Fact { at: last, kind: quick_failures("b", Stage::Handshake, times) }
 }
 
+/// A TCP connect that has failed at once, which the client takes for a refusal.
 fn refused(server: &str) -> Fact {
     Fact { at: at(11), kind: quick_failures(server, Stage::Connect { addresses: 1 }, 1) }
 }
@@ -53,6 +59,7 @@ fn timed_out(server: &str, stage: Option<Stage>, took: Duration) -> FactKind {
     FactKind::DialsFailed { server: Server::new(server, 1), stage, reason: Silence, took, total_time: took, times: 1 }
 }
 
+/// The client has asked "b" for its status (`srvr`), and learned that it has no leader.
 fn no_leader(at: Instant) -> Fact {
     Fact { at, kind: FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
 }
@@ -89,7 +96,9 @@ fn one_closed_handshake_makes_server_closed_uncertain() {
 
     let verdict = diagnose_until(&[closed_handshakes(1, at(11))], &lost, at(12));
 
-    // The fault that closed the connection may have closed this handshake too.
+    // Servers close handshakes during an election, so there may have been a brief one. But a single
+    // close is too little evidence: the fault that closed the connection to "a" may have caused it
+    // too. So the client still blames "a", though not with certainty.
     assert_eq!(verdict, Verdict::likely(LossCause::ServerClosed { server: Server::new("a", 1) }));
 }
 
@@ -102,9 +111,10 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
-    // Two of three are a majority, but count as a lost quorum only if the outage lasts a third of
-    // the timeout. After an immediate reconnect, "c" must have been serving.
+    // Two of three servers are a majority. That counts as a lost quorum if the outage lasts at
+    // least 2 s, a third of the timeout.
     assert_eq!(cause(&["b", "a"], 20), "no-quorum");
+    // Here the client has reconnected at once, so "c" must have been serving.
     assert_eq!(cause(&["b", "a"], 11), "server-closed", "the third one serves");
 }
 
@@ -134,7 +144,8 @@ fn a_short_stall_does_not_explain_a_long_outage() {
     let facts = [refused("a"), refused("b"), refused("c"), late];
     let cause = |until| diagnose_until(&facts, &lost(Hangup, at(11)), at(until)).cause;
 
-    // The event loop's stall is the cause if it is the largest part of the time since 10 s.
+    // The program did not run the event loop for 2 s. That explains most of the 3 s without contact
+    // in the first case, but little of the 20 s in the second.
     assert_eq!(cause(13), LossCause::ProgramStalled { late: SECOND * 2 });
     assert_eq!(cause(30), LossCause::ServersDown);
 }
@@ -157,7 +168,8 @@ fn an_election_is_too_long_from_three_quarters_of_the_timeout() {
     let cause =
         |until| diagnose_until(&[no_leader(at(14)), closed_handshakes(9, at(until))], &lost, at(until)).cause.name();
 
-    // The outage begins at 11 s, and three quarters of the timeout are 4.5 s.
+    // By default, locks are lost after three quarters of the timeout, here 4.5 s. An election is
+    // "too long" if it outlasts them. The outage begins at 11 s, so it lasts 4 s or 5 s.
     assert_eq!([cause(15), cause(16)], ["no-quorum", "election-too-long"]);
 }
 
@@ -189,29 +201,37 @@ fn one_silent_server_does_not_prove_that_the_network_is_lost() {
 
 #[test]
 fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
-    let waited = |stage, took| Fact { at: at(30), kind: timed_out("b", stage, took) };
+    // "a" is unreachable, because TCP has retransmitted to it in vain. So is "b", whose connect
+    // gets no answer for 8 s. Another dial of "b" does connect, but times out in the handshake.
+    let waited = |stage, took| Fact { at: at(30), kind: timed_out("b", Some(stage), took) };
     let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
-    let verdict = |handshake_time, server_count| {
-        let lost = LostLink { delivery: Some(delivery), server_count, ..lost(Silence, at(14)) };
-        let connect = Some(Stage::Connect { addresses: 1 });
-        let facts = [waited(connect, SECOND * 8), waited(Some(Stage::Handshake), handshake_time)];
-        diagnose_until(&facts, &lost, at(30))
+    let three_servers = LostLink { delivery: Some(delivery), ..lost(Silence, at(14)) };
+    let two_servers = LostLink { delivery: Some(delivery), server_count: 2, ..lost(Silence, at(14)) };
+    let verdict = |lost: &LostLink, handshake_time| {
+        let facts = [waited(Stage::Connect { addresses: 1 }, SECOND * 8), waited(Stage::Handshake, handshake_time)];
+        diagnose_until(&facts, lost, at(30))
     };
 
-    // Certain only while handshakes took at most a quarter of the 8 s of unanswered connects.
+    // A handshake needs a working network, so a slow one points to the server instead. But servers
+    // may be slow for a moment when the network returns. So the verdict stays certain if handshakes
+    // took at most a quarter as long as the unanswered connects, here 2 s.
+    assert_eq!(verdict(&two_servers, SECOND * 2), Verdict::certain(LossCause::NetworkLost));
+    assert_eq!(verdict(&two_servers, SECOND * 3), Verdict::likely(LossCause::NetworkLost));
     assert_eq!(
-        [verdict(SECOND * 2, 2), verdict(SECOND * 3, 2)],
-        [Verdict::certain(LossCause::NetworkLost), Verdict::likely(LossCause::NetworkLost)]
+        verdict(&three_servers, SECOND * 2),
+        Verdict::likely(LossCause::NetworkLost),
+        "the third server was not tried"
     );
-    assert_eq!(verdict(SECOND * 2, 3), Verdict::likely(LossCause::NetworkLost), "the third server was not tried");
 }
 
 #[test]
 fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
-    // After a reconnect, the error would count only if dials had failed at all three servers.
+    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client is
+    // still disconnected. Had it reconnected, it would not blame the lookup: no dial of "a" has
+    // failed, so nothing would show that the error kept it from all servers.
     let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
-    let cause = |times| {
-        let kind = quick_failures("c", Stage::Lookup, times);
+    let cause = |failed_lookups| {
+        let kind = quick_failures("c", Stage::Lookup, failed_lookups);
         diagnose_until(&[closed_handshakes(2, at(12)), Fact { at: at(12), kind }], &lost, at(12)).cause.name()
     };
 
@@ -227,6 +247,8 @@ fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
         diagnose_until(&[Fact { at: at(13), kind }, closed_handshakes(5, at(last_closed))], &lost, at(14)).cause.name()
     };
 
-    // "b" says at 13 s that it serves. Closes until then fit an election, but a later one does not.
+    // "b" says at 13 s that it serves. If its closes end by then, it was probably without a leader
+    // until that moment ("no-quorum"). A close at 14 s must have another reason, so the client
+    // reports only the symptom.
     assert_eq!([cause(13), cause(14)], ["no-quorum", "handshakes-closed"]);
 }

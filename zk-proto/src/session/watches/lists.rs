@@ -61,7 +61,8 @@ pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::PersistentRecursive => false,
-        // The session derives the child events from creations and deletions of children.
+        // The ACL checks differ here too, but before 3.9 a server cannot keep both watches. The
+        // session derives the child events from creations and deletions of children.
         WatchKind::Persistent => recursive,
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
         // Before 3.9, a server keeps one watch mode per path (ZOOKEEPER-4466), so the recursive

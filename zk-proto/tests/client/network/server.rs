@@ -2,6 +2,9 @@
 //!
 //! The server is deterministic, so a backup is just a position in a journal of its inputs. To
 //! restore it, a new server replays the journal up to there.
+//!
+//! There is only one server. To imitate an ensemble, some faults make it treat a new connection as
+//! a lagging or stalled member would.
 
 use std::{
     cmp::Ordering,
@@ -94,8 +97,8 @@ pub(crate) struct JournaledServer {
     stall: Option<Stall>,
 }
 
-/// The frames that a frozen server has received, and handles only when it continues. By then, the
-/// client has moved on to another server.
+/// The frames that a stalled server has received, and handles only in `end_stall`. By then, the
+/// client has given up on that server, and has reconnected as if to another one.
 #[derive(Default)]
 struct Stall {
     /// Empty if the write was applied before the stall.
@@ -198,7 +201,8 @@ impl JournaledServer {
                 send_failed_multi(connection, header, request.entries.len(), failed, code)
             }
         }
-        // On a real server, even a refused request keeps the session alive.
+        // On a real server, even a refused request keeps the session alive. The in-memory server
+        // has not seen this request, so it gets a ping instead.
         self.keep_session_alive(id, now);
         true
     }

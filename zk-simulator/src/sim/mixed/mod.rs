@@ -73,7 +73,7 @@ impl Workload for Mixed {
             rng,
             shared: Rc::default(),
             watch_sets: BTreeMap::new(),
-            answers_challenges: BTreeSet::new(),
+            processes_answering_sasl: BTreeSet::new(),
         })
     }
 }
@@ -96,7 +96,7 @@ struct MixedApp {
     /// The watches of each process.
     watch_sets: BTreeMap<u32, Rc<RefCell<WatchSet>>>,
     /// The processes in which the application answers SASL challenges, instead of the mechanism.
-    answers_challenges: BTreeSet<u32>,
+    processes_answering_sasl: BTreeSet<u32>,
 }
 
 impl Application for MixedApp {
@@ -117,7 +117,7 @@ impl Application for MixedApp {
             let sasl = draw_sasl(rng);
             builder = builder.sasl(sasl.factory());
             if sasl == Sasl::ByApplication {
-                self.answers_challenges.insert(process.number());
+                self.processes_answering_sasl.insert(process.number());
             }
         }
         if rng.once_in(5) {
@@ -146,7 +146,7 @@ impl Application for MixedApp {
             let client = client.chroot(root).expect("the root is valid");
             process.spawn(Actor { client, ..actor.clone() }.run());
         }
-        if self.answers_challenges.remove(&process.number()) {
+        if self.processes_answering_sasl.remove(&process.number()) {
             process.spawn(answer_challenges(process.clone(), client.clone()));
         }
         process.spawn(poll_watches(actor));
@@ -168,7 +168,7 @@ impl Application for MixedApp {
 
     fn killed(&mut self, process: u32) {
         self.shared.borrow_mut().ledger.killed(process);
-        // Drop the watchers only after the borrow has ended.
+        // Dropping a watcher calls into the client, so do that only after the borrow has ended.
         let watchers = self.watch_sets.remove(&process).map(|watch_set| watch_set.borrow_mut().take_all());
         drop(watchers);
     }
@@ -211,6 +211,7 @@ fn draw_sasl(rng: &mut Rng) -> Sasl {
 async fn answer_challenges(process: Process, client: Client) {
     let answering = async {
         while let Some(challenge) = client.next_challenge().await {
+            // Answer late, so that the handshake has to wait. The exact delay does not matter.
             if client.sleep(Duration::from_millis(30)).await.is_err() {
                 return;
             }
@@ -246,7 +247,9 @@ async fn poll_watches(actor: Actor) {
     })
     .await;
 
+    // Check the remaining events, but no longer whether the watches of old sessions have ended.
     check_ready_events(process, watch_set, None);
+    // As in `killed`, drop the watchers outside the borrow.
     let watchers = watch_set.borrow_mut().close();
     drop(watchers);
 }

@@ -110,8 +110,10 @@ impl Stream {
 
     /// Returns the positions at which the watch may continue after the application's read.
     ///
-    /// The last events of the resync may be newer than the read. If the read covers change 3, and
-    /// events 3 and 4 have arrived, the watch may continue at 5.
+    /// The last events of the resync may be newer than the read. Suppose the changes are A, B and
+    /// C, the read shows only A, and the events for A and B have arrived. Then C is due next.
+    /// Without zxids, it is unknown how many events are newer than the read, so this tries every
+    /// count.
     fn positions_after_resync(&self, first_unread: usize) -> Vec<usize> {
         let events = &self.events_during_resync;
         let mut positions = Vec::new();
@@ -140,6 +142,7 @@ impl Stream {
     ) -> Result<(), Violation> {
         self.load_changes(oracle);
         let event = ReportedEvent { kind, path: path.to_owned(), zxid };
+        // A recursive watch reports the children themselves, and never `NodeChildrenChanged`.
         let is_in_scope =
             self.watches_path(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
         if !is_in_scope {
@@ -151,7 +154,8 @@ impl Stream {
         if zxid.is_none() && oracle.tells_zxid() {
             return Ok(());
         }
-        // During a resync the position is unknown, so the event only has to match some change.
+        // During a resync the position is unknown. So an event with a zxid only has to match some
+        // change, and an event without one is accepted unchecked.
         if self.is_resyncing() {
             let is_known = zxid.is_none() || self.expected.iter().any(|expected| event.matches(expected));
             let result = if is_known { Ok(()) } else { Err(self.unexpected_event(&event)) };
@@ -195,7 +199,8 @@ impl Stream {
         Violation::new("events", what)
     }
 
-    /// Checks that all changes up to `seen` were reported.
+    /// Checks that all changes up to `seen` were reported. That is the zxid of a change that a read
+    /// has returned, since events must precede such a reply, or the last zxid of the run.
     pub(super) fn check_reported_up_to(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
         self.load_changes(oracle);
         let Some(read_zxid) = self.read_zxid else { return Ok(()) };

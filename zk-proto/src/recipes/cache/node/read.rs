@@ -11,8 +11,9 @@ use crate::{
     record::Stat,
 };
 
-/// The result of a read, with the watch that it has set. Servers can withhold events, so a
-/// [`CheckedWatcher`] also polls the node and compares it with the `Stat` of this read.
+/// The result of a read, with the watch that it has set. A server drops the events of a node that
+/// the client may not read, so a [`CheckedWatcher`] also polls the node and compares it with the
+/// `Stat` of this read.
 pub(super) enum NodeRead {
     Node(NodeState, CheckedWatcher),
     /// The client may not read the node, but may watch it.
@@ -24,7 +25,8 @@ pub(super) enum NodeRead {
 /// If the cached data is still current, an `exists` can confirm that and save the download. This
 /// pays off only if the data is larger than the traffic of that `exists`, `REQUEST_BYTES`.
 pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
-    // If the data turns out to be stale, this keeps the node watched until the loop has read it.
+    // If the data is stale, keep this watcher until the loop has its own. Dropping a path's last
+    // watcher would make the client remove the server's watch, only to set it again.
     let _exists_watcher = match cached {
         Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
             let (stat, watcher) = client.exists(path).watch().await?;
@@ -43,7 +45,7 @@ pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>)
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
-            // Only `exists` can watch a missing node.
+            // A failed `get_data` sets no watch, so these two cases fall back on `exists`.
             Err(Error::Server(ErrorCode::NoNode)) => None,
             Err(error @ Error::Server(ErrorCode::NoAuth)) => Some(error),
             Err(error) => return Err(error),

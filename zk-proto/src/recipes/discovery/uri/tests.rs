@@ -1,4 +1,5 @@
-//! Unit tests of `recipes::discovery::uri`.
+//! Tests parsing, printing and expanding a [`UriSpec`]: the template of a service instance's URI,
+//! such as `{scheme}://{address}:{port}`. `{[}` and `{]}` are the escapes for literal braces.
 
 use super::*;
 
@@ -12,7 +13,8 @@ fn variables_are_those_of_the_instance_and_of_the_caller() {
     let plain = ServiceInstance::new("svc", "id1").address("10.0.0.7").port(80);
     let encrypted = plain.clone().ssl_port(443).service_type(ServiceType::DynamicSequential);
     let [v6, zoned, bracketed] = ["fd00::7", "fe80::7%eth0", "[::1]"].map(|address| plain.clone().address(address));
-    // An IPv6 address gets brackets where it is a host. Unset variables expand to nothing.
+    // An IPv6 address gets brackets where it is a host: after `//` or `@`, or before `:`. Unset
+    // variables expand to nothing.
     let cases = [
         Case {
             spec: "{scheme}://{address}:{port}/?from={address}",
@@ -25,10 +27,12 @@ fn variables_are_those_of_the_instance_and_of_the_caller() {
             expected: "[fd00::7]:80 //[fd00::7]/ u@[fd00::7]",
         },
         Case { spec: "//[{address}]:{port}", instance: &v6, expected: "//[fd00::7]:80" },
+        // The `%` before a zone is escaped as `%25` (RFC 6874).
         Case { spec: "//{address}", instance: &zoned, expected: "//[fe80::7%25eth0]" },
         Case { spec: "//{address}", instance: &bracketed, expected: "//[::1]" },
         Case { spec: "//{address}:{port}", instance: &plain, expected: "//10.0.0.7:80" },
         Case { spec: "{scheme}://foo.com:{port}", instance: &plain, expected: "http://foo.com:80" },
+        // The scheme is `https` if the instance has an SSL port.
         Case { spec: "{scheme}://foo.com:{ssl-port}", instance: &encrypted, expected: "https://foo.com:443" },
         Case { spec: "{ address }/{name}/{id}{nobody}", instance: &plain, expected: "10.0.0.7/svc/id1" },
         Case { spec: "{[}{]}{service-type}", instance: &encrypted, expected: "{}dynamic_sequential" },
@@ -40,6 +44,8 @@ fn variables_are_those_of_the_instance_and_of_the_caller() {
         let spec: UriSpec = spec.parse().unwrap();
         assert_eq!(spec.build(Some(instance), |_| None), expected, "{spec}");
     }
+
+    // Without an instance, the scheme is `http` and `name` is unset. The caller supplies `user`.
     let spec: UriSpec = "{scheme}/{name}/{user}".parse().unwrap();
     let user = |name: &str| (name == "user").then(|| "ann".to_string());
     assert_eq!(spec.build(None, user), "http//ann");
@@ -84,6 +90,8 @@ fn templates_survive_a_round_trip() {
 
 #[test]
 fn braces_that_another_client_wrote_as_text_stay_text() {
+    // A node stores a template as a JSON list of parts, so a text part can contain any braces.
+    // Printing must escape them, or parsing would take them for a variable.
     for text in texts() {
         let spec = UriSpec { parts: vec![UriPart { value: text.clone(), variable: false }] };
         let again: UriSpec = spec.to_string().parse().unwrap();

@@ -40,13 +40,14 @@ impl Writer {
             let Self { queues, path, batch, .. } = &mut self;
             let prepare = |found: Option<&Found>| batch.prepare_attempt(&mut queues.lock(), path, found);
             let on_not_applied = || mark_all_unapplied(queues, path);
+            // The compare-and-set loop, which calls `prepare` for each attempt.
             let update = number.update.run_without_deadline(prepare, &on_not_applied);
             let result = first! {
                 result = update => result,
                 // All callers have given up, so cancel the update.
                 () = wait_until_empty(queues, path) => continue,
             };
-            for (id, addition) in self.take_batch() {
+            for (id, addition) in self.dequeue_batch() {
                 addition.send_reply(self.batch.reply_for(id, &result));
             }
         }
@@ -56,6 +57,7 @@ impl Writer {
     /// returns false.
     fn begin_batch(&mut self) -> bool {
         let mut state = self.queues.lock();
+        // If the update fails before its first attempt, these additions get the error.
         self.batch = Batch { end_id: state.next_id, ..Batch::default() };
         let has_additions = state.queues.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
         if !has_additions {
@@ -65,7 +67,7 @@ impl Writer {
         has_additions
     }
 
-    fn take_batch(&self) -> BTreeMap<u64, Addition> {
+    fn dequeue_batch(&self) -> BTreeMap<u64, Addition> {
         let mut state = self.queues.lock();
         let Some(queue) = state.queues.get_mut(&self.path) else { return BTreeMap::new() };
         let later = queue.additions.split_off(&self.batch.end_id);

@@ -4,14 +4,19 @@
 //! server in `setWatches` frames, which is called the *replay*. Each frame names the last
 //! transaction whose events were all delivered (`since`), and a change since then fires at once.
 //!
-//! A path is *shared* if it has a persistent or recursive watch and also another kind. Before 3.9,
-//! a server keeps one watch mode per path, so the watch that is set last replaces the other. A
-//! one-shot watch on such a path may therefore get its events through the persistent watch.
+//! Suppose `/a` has a one-shot watch and a persistent watch. Before 3.9, a server keeps only the
+//! watch mode that was set last on a path. So the replay sets the one-shot watch first, to learn of
+//! a missed change. It sets the persistent watch last, whose events then serve both. Such a path,
+//! with a persistent or recursive watch and another kind, is called *shared*.
 //!
-//! The order of frames thus matters, but a throttled frame is resent after later ones. If it has
-//! the one-shot watch of `/a`, it may replace the persistent watch of `/a`. If it has the
-//! persistent watch, the one-shot watch may miss a change until the resend. So the session then
-//! replays the shared paths once more, which restores the order and fires for missed changes.
+//! A busy server may *throttle* (refuse) a frame. The session resends that frame after later ones,
+//! which can do harm if the two watches of `/a` are in different frames:
+//!
+//! * A late one-shot watch replaces the persistent watch.
+//! * A late persistent watch misses changes, and so may the one-shot watch that it serves.
+//!
+//! So after the resend, the session replays the shared paths once more. That restores the order,
+//! and fires the one-shot watches for missed changes.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
 //! * [`retry`] handles a throttled or unanswered frame.
@@ -30,9 +35,11 @@ use super::Registry;
 use crate::{Instant, Zxid, code::OpCode, session::requests::entry::Internal};
 use scan::ReplayCursor;
 
-/// An encoded `setWatches` request. `internal` tells its purpose: `SetWatches` is part of the
-/// replay, whereas `SetWatch` restores a single one-shot watch that the server has lost. If
-/// throttled, both are resent in the same way.
+/// An encoded `setWatches` request. Despite the type's name, it can have two purposes:
+///
+/// * `Internal::SetWatches` (plural) is part of the replay.
+/// * `Internal::SetWatch` restores one watch that the server has lost without a reconnect. It uses
+///   this type because it is resent in the same way if throttled.
 #[derive(Debug)]
 pub(in crate::session) struct ReplayFrame {
     pub(in crate::session) op: OpCode,
@@ -56,6 +63,7 @@ impl Replay {
         Self { to_resend: VecDeque::new(), all_paths: Some(ReplayCursor::default()), shared_paths: None }
     }
 
+    /// Queues frames for a resend, followed by the shared paths if the replay is now out of order.
     pub(in crate::session) fn add_throttled(&mut self, mut throttled: Throttled) {
         if throttled.has_replay_frame() {
             self.shared_paths = Some(ReplayCursor::over_shared_paths());

@@ -71,8 +71,11 @@ impl Harness {
         harness
     }
 
-    /// Reconnects a second later. The checker considers watches restored only if the old connection
-    /// ended idle: with nothing in flight, and no reply read at that same instant.
+    /// Reconnects a second later, so that the old connection ends idle unless a request is in
+    /// flight.
+    ///
+    /// The checker cannot see whether a client has more watches to restore. If a connection ends at
+    /// the instant of a reply, it assumes so, and would accept `setWatches` with an old zxid.
     fn reconnect_later(&mut self, seen: i64) {
         self.now = self.now + Duration::from_secs(1);
         self.send_connect_request(SESSION, seen).unwrap();
@@ -161,7 +164,8 @@ fn an_unanswered_set_watches_may_be_repeated_from_the_same_zxid() {
 fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
     let mut harness = restoring_watches_from_zxid_5();
     harness.reply(SET_WATCHES_XID, Zxid(7)).unwrap();
-    // An ordinary reply shows zxid 7 too, so the next connect request has to name it.
+    // A client ignores the zxid of that reply, because further `setWatches` may need the old one.
+    // So it takes an ordinary reply to advance the client to zxid 7.
     harness.get(2).unwrap();
     harness.reply(2, Zxid(7)).unwrap();
 
@@ -192,6 +196,8 @@ fn credentials_must_come_first_on_every_connection() {
     harness.request(AUTH_XID, OpCode::Auth, &packet(b"a:b")).unwrap();
     harness.send_connect_request(SESSION, 0).unwrap();
     harness.accept_session().unwrap();
+
+    // The client reads without having resent its credentials on the new connection.
     assert!(violation_text(harness.get(1)).contains("before all of its credentials"));
 }
 
@@ -204,7 +210,10 @@ fn replies_must_agree_with_the_committed_history() {
     harness.get(1).unwrap();
     // The reply's all-zero `Stat` claims that `/` has no children at zxid 2.
     assert!(violation_text(harness.reply(1, Zxid(2))).contains("getData / shows"), "it has a child by now");
+}
 
+#[test]
+fn the_reply_to_a_write_must_name_its_transaction() {
     // The reply to a write must name a transaction that wrote its path. The checker ignores the
     // kind of write, so the create of `/a` at zxid 2 passes for a delete. There is no zxid 3.
     for (zxid, is_valid) in [(2, true), (3, false)] {
