@@ -120,6 +120,7 @@ pub(crate) fn error(error: &client::Error) -> &'static str {
     }
 }
 
+/// Names the server error codes that must occur. The rest share one name, and fail no test.
 pub(crate) fn code(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::NoNode => "NoNode",

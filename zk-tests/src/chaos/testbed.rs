@@ -49,7 +49,7 @@ impl Testbed {
         Ok(Self { ensemble, processes, collector })
     }
 
-    /// Starts a client process.
+    /// Starts a client process, by running this executable again with `CONFIG_VARIABLE` set.
     ///
     /// Where the system supports it, the child sets a parent-death signal when it starts. It then
     /// dies with the thread that calls this.

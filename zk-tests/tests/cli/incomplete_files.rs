@@ -39,8 +39,8 @@ fn without_logs_only_the_states_of_snapshots_are_available() {
         run_offline(&["snapshot", &data, "--at", at, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
     }
     run_offline(&["log", &data]).fails(exit::ERROR, &["dataLogDir"]);
-    // Without `--at`, the newest snapshot is printed with a note. Its exact zxid needs no log
-    // either.
+    // Without `--at`, the newest snapshot is printed with a note. `--at` also works without logs if
+    // it names exactly that snapshot's zxid.
     let newest = run_offline(&["snapshot", &data, "--list"]);
     assert!(newest.stdout_text().contains("/epoch2\n") && newest.stderr.contains("dataLogDir"), "{newest}");
     assert!(run_offline(&["snapshot", &data, "--at", "0x200000003", "--list"]).ok().contains("/epoch2\n"));
@@ -84,7 +84,7 @@ fn snapshot_at_works_after_a_gap_of_the_logs() {
 #[test]
 fn a_missing_log_is_reported_across_an_epoch_change() {
     struct Case<'a> {
-        /// Names the folder. `by-…` says what reveals the gap.
+        /// Names the folder. `by-…` says what proves or suggests the gap.
         name: &'a str,
         missing: &'a [&'a str],
         options: &'a [&'a str],

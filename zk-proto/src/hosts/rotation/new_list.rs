@@ -1,6 +1,7 @@
 //! Applies a new server list, and decides whether the client stays with its server.
 //!
-//! Some clients move to even out the load: see [`migration`](crate::hosts::migration).
+//! Some clients move to even out the load. Such a client dials the servers in a special, random
+//! order, called a [`migration`](crate::hosts::migration).
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -23,9 +24,9 @@ impl Rotation {
     /// To move, the caller leaves the current server, connected or not, and dials the one that
     /// `next` returns. A client stays only with a server that is in the new list too.
     pub(crate) fn replace(&mut self, list: &Servers, rng: &mut Rng) -> bool {
-        // The index of this client's server in the old list. A client without a current server
-        // counts as connected to the one chosen for its next dial, either out of turn
-        // (`next_override`) or by an earlier list change. `None` if none has been chosen yet.
+        // The decision is about the server that carries this client's load: the current one, or
+        // else the one that it would dial next. That one was chosen out of turn (`next_override`),
+        // or is drawn from an earlier migration. A client with neither has no server to leave.
         let old_index = self.current.or(self.next_override).or_else(|| self.next_in_migration(rng));
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
@@ -41,14 +42,14 @@ impl Rotation {
         let ListChange { kept, added } = change;
         let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
         let new_index = self.find(&old.servers[old_index].server);
-        let has_no_preference = self.preferred_count == 0;
-        let decision = if has_no_preference {
-            lists.decide(new_index, rng)
-        } else {
-            // A preference outranks an even load, so there is no migration. A client whose server
-            // was removed starts again with the preferred servers.
+        let has_preferred_servers = self.preferred_count > 0;
+        let decision = if has_preferred_servers {
+            // The program's preference outranks an even load, so there is no migration. A client
+            // whose server was removed starts again with the preferred servers.
             let Some(new_index) = new_index else { return true };
             Decision::Stay(new_index)
+        } else {
+            lists.decide(new_index, rng)
         };
         match decision {
             Decision::Stay(index) => {
@@ -56,6 +57,7 @@ impl Rotation {
                 false
             }
             Decision::Move { odds_of_added } => {
+                // With these odds, the client tries the added servers before the kept ones.
                 self.migration = Some(Box::new(Migration::new(odds_of_added, added, kept)));
                 true
             }
@@ -74,6 +76,7 @@ impl Rotation {
     }
 
     /// Copies the dial count, and what `old` knows of the servers that are in both lists.
+    /// Returns which servers were kept and which were added.
     fn inherit_dial_history(&mut self, old: &Self) -> ListChange {
         let mut kept = Vec::new();
         let mut added = Vec::new();
@@ -89,7 +92,8 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // New servers restart the back-off. The count drops to 1, because 0 means "connected".
+        // The reconnect back-off grows with this count, and new servers restart it. A count of 0
+        // means "connected", so a client that is still dialling restarts at 1.
         self.dials_since_connect =
             if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
         ListChange { kept, added }

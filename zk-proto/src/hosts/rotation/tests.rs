@@ -8,6 +8,7 @@ use alloc::string::{String, ToString};
 use super::*;
 use crate::hosts::tests::{hosts, rng};
 
+/// The seed shuffles the servers. This one, like the other fixed seeds below, is arbitrary.
 const ANY_SEED: u64 = 8;
 
 /// A client on a read-only server *probes* the others on a separate connection. When it finds a
@@ -102,6 +103,7 @@ fn a_migration_ends_when_a_server_works() {
 fn a_dial_in_progress_to_a_dropped_server_is_given_up() {
     for seed in 0..200 {
         let (mut rotation, mut rng) = connected(3, seed);
+        // Drop the connected server, so that the client has to dial another.
         rotation.replace(&hosts(3..9), &mut rng);
         let dialled = rotation.next(&mut rng);
         let rest = Servers::new(hosts(3..9).iter().filter(|server| !server.same_place(&dialled)).cloned()).unwrap();
@@ -111,6 +113,7 @@ fn a_dial_in_progress_to_a_dropped_server_is_given_up() {
     }
 }
 
+/// The dial count determines the reconnect back-off.
 #[test]
 fn a_new_list_keeps_the_dial_count_unless_it_adds_a_server() {
     let mut rng = rng(12);

@@ -62,9 +62,10 @@ impl Partition {
     /// safe.
     ///
     /// The shares may change again before the release, and assign the partition back to this
-    /// member. The member must still release the partition, and then acquires it again. If the
-    /// partition is lost but the session has survived, its lock node stays until the release, which
-    /// keeps other members out while the work stops.
+    /// member. The member must still release the partition, and then acquires it again.
+    ///
+    /// If the partition is lost but the session has survived, its lock node stays until the
+    /// release, which keeps other members out while the work stops.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
             loss = self.acquired.guard.lost_keeping_node() => PartitionEnd::Lost(loss),
@@ -77,7 +78,7 @@ impl Partition {
     }
 
     /// Declares that the work on the partition has stopped, so that another member can have it.
-    /// Waits until the server has released the lock, even across reconnects. Returns as soon as the
+    /// Waits until the server has released the lock, even across reconnects. Returns early if the
     /// partition is lost.
     ///
     /// # Errors

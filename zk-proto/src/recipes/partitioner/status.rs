@@ -103,7 +103,7 @@ impl SharedStatus {
     pub(super) async fn until_unassigned(&self, partition: &str) -> Option<EndReason> {
         let outcome = |published: &Published| {
             let is_assigned = published.end.is_none() && published.is_assigned(partition);
-            if is_assigned { None } else { Some(published.end) }
+            (!is_assigned).then_some(published.end)
         };
         self.published.wait_for(outcome).await
     }
@@ -117,6 +117,7 @@ impl SharedStatus {
         self.offered().push_back((partition, acquired));
         self.published.update(|published| {
             published.offer_count += 1;
+            // The server has granted a lock, so its last error is out of date.
             published.state.refusal = None;
             true
         });
@@ -128,7 +129,7 @@ impl SharedStatus {
             let mut offered = self.offered();
             offered.iter().position(|(name, _)| **name == *partition).and_then(|index| offered.remove(index))
         };
-        // Dropping the guard releases the partition. The mutex is unlocked by now.
+        // Dropping releases the lock and wakes the partition's task, so do it outside the mutex.
         drop(withdrawn);
     }
 
@@ -161,6 +162,7 @@ impl SharedStatus {
     }
 
     /// Ends all tasks of the member, and releases the partitions that were not yet taken.
+    /// One of those tasks owns the publisher, so `Status::end` follows and clears `due`.
     pub(super) fn leave(&self) {
         self.published.update(|published| {
             let is_first = published.end.is_none();
@@ -199,8 +201,8 @@ impl Published {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareState {
-    /// The names of the partitions that the member should have, sorted. The member may work on a
-    /// partition only after [`Share::next`](super::Share::next) has returned it.
+    /// The names of the partitions that are assigned to the member, sorted. The member may work on
+    /// a partition only after [`Share::next`](super::Share::next) has returned it.
     pub due: Arc<[Arc<str>]>,
     /// The ids of the members that divide the same set of partitions, sorted.
     pub members: Arc<[Arc<str>]>,

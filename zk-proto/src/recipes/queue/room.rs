@@ -1,9 +1,13 @@
 //! Makes a producer respect the size limit of a queue.
 //!
-//! When the queue is full, each take wakes every waiting producer. If they all listed the queue
-//! again, that would be expensive. So they set a persistent watch, which needs no child list, and
-//! read the number of children from the `Stat` of the queue's node. They list the queue only to
-//! count its *foreign* children: those that are not queue entries. That count rarely changes.
+//! The limit counts only entries, but the queue's node may have other, *foreign* children too. A
+//! producer can wait for room in two ways:
+//!
+//! * *By list:* it lists the children, which also sets a one-shot watch, and counts the entries.
+//!   This is expensive for a long queue, because each take wakes every waiting producer.
+//! * *By `Stat`:* it sets a persistent watch, which is possible without listing. After each change,
+//!   it reads the child count from the `Stat`, and subtracts a cached count of foreign children.
+//!   That count rarely changes, so an occasional list is enough to refresh it.
 
 use core::time::Duration;
 use std::sync::PoisonError;
@@ -35,11 +39,12 @@ impl Store {
     /// to wait.
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        // Both ways start with the `Stat`. If that looks full, `has_fewer_entries_than` always
-        // lists the queue, so a put is never rejected because of an outdated foreign count.
-        let counts_by_stat = when_full == WhenFull::Wait && limit > MAX_LIMIT_FOR_LISTING;
+        let may_wait = when_full == WhenFull::Wait;
+        // An outdated foreign count can make the queue look full. That only delays a producer that
+        // waits, but would wrongly reject any other. So only the former uses the cached count.
+        let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
-            if counts_by_stat {
+            if waits_by_stat {
                 self.has_room_by_stat(self.stat().await?, limit).await
             } else {
                 self.has_fewer_entries_than(limit).await
@@ -47,14 +52,16 @@ impl Store {
         };
         // The request timeout applies only to this first check. The item has not been sent yet, so
         // a timeout is reported as not applied.
-        match self.client.with_request_timeout(check_room).await {
-            Ok(false) if when_full == WhenFull::Wait => {}
+        let has_room = match self.client.with_request_timeout(check_room).await {
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
-            result => return result,
+            result => result?,
+        };
+        if has_room || !may_wait {
+            return Ok(has_room);
         }
         // The queue is full, and the caller wants to wait. Each round sets a new watch.
         loop {
-            let watcher = if counts_by_stat { self.add_persistent_watch().await? } else { None };
+            let watcher = if waits_by_stat { self.add_persistent_watch().await? } else { None };
             let has_room = match watcher {
                 Some(watcher) => self.wait_by_stat(watcher, limit).await?,
                 None => self.wait_by_list(limit).await?,
@@ -73,7 +80,7 @@ impl Store {
             retry_in_session(client, move || client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session))
         };
         match in_one_session(client, watch).await {
-            Ok((_, watcher)) => Ok(Some(watcher)),
+            Ok((_session, watcher)) => Ok(Some(watcher)),
             Err(Error::Server(_)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -93,7 +100,8 @@ impl Store {
                     while let Some(Ok(_)) = now_or_never(watcher.changed()) {}
                     self.stat().await?
                 },
-                // Servers can withhold events, so the `Stat` is also polled periodically.
+                // A server drops the event if an ACL denies reading the node at that moment. So
+                // also poll the `Stat` periodically.
                 checked = next_answered_check(&self.client, &self.path) => checked?,
             };
         }
@@ -104,11 +112,12 @@ impl Store {
     /// is certainly room.
     async fn wait_by_list(&self, limit: usize) -> Result<bool, Error> {
         let listed = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
-        let (_, WatchedChildren { names, mut watcher }) = listed.await?;
+        let (_session, WatchedChildren { names, mut watcher }) = listed.await?;
         if self.count_entries(&names) < limit {
             return Ok(true);
         }
-        // The watch also ends with the session.
+        // This watcher polls for dropped events itself. It fails if the session ends, which is just
+        // another reason to check again.
         _ = watcher.changed().await;
         // This includes foreign children. If they hide free room, the next call's list finds it.
         Ok(num_children(self.stat().await?) < limit)
@@ -131,7 +140,7 @@ impl Store {
             let entries = children.saturating_sub(foreign.children);
             return Ok(entries < limit);
         }
-        // If the queue cannot be listed, all `children` count as entries.
+        // If `count_children` cannot list the queue, it assumes that all `children` are entries.
         let counts = self.count_children(children).await?;
         *cached_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
         Ok(counts.entries < limit)

@@ -1,8 +1,12 @@
 //! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
 //! lost request, reply or session.
 //!
-//! Faults affect only `env.client`. In one of them, a stalled server applies a write *late*, after
-//! the client has left it. `none_if_injected_error` panics on errors that no fault explains.
+//! Separate runs apply each write *late*: a server stalls with the write, the client reconnects and
+//! carries on, and only then does the write take effect.
+//!
+//! Faults affect only `env.client`. `none_if_injected_error` panics on errors that no fault
+//! explains. A fault does not recur, so a single retry must succeed. `wait_for_retries` sleeps for
+//! longer than any back-off, so that the recipe has recovered afterwards.
 //!
 //! A *script* is one of the async functions below. After each run of a script, `with_each_fault`
 //! also checks that the client has left no ephemeral node behind.
@@ -16,9 +20,10 @@ use crate::prelude::*;
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // This entry fakes the barrier's other member with a plain `ensure_path`. Applied late, that
-    // could bring back the deleted node, which would be the test's doing and not the recipe's.
-    if name != "leaving_a_double_barrier" {
+    // The test case for leaving a double barrier fakes the other member with a plain `ensure_path`.
+    // Applied late, that could bring back the deleted node through no fault of the recipe.
+    let supports_late_writes = name != "leaving_a_double_barrier";
+    if supports_late_writes {
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
     }
 
@@ -90,8 +95,10 @@ fn is_within(path: &str, top: &str) -> bool {
     path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Repeats what the other client just did, so that a resent write finds that client's nodes. The
-/// recipe must not take those as proof that its stalled write has already arrived.
+/// Lets the other client use the recipe first, and then does the same with our client.
+///
+/// When our write stalls and is resent, it may find the other client's node. The recipe must not
+/// conclude that the stalled write created that node, because that write can still arrive.
 async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
     match recipe {
         // `wait_and_lose` covers this case for exclusive recipes, and watching ones do not write.
@@ -142,6 +149,8 @@ async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
     assert_eq!(env.recipe_nodes().into_iter().find(was_deleted), None);
 }
 
+/// Makes the same call from both clients. If it creates a node, ours may rightly fail with
+/// `NodeExists`. Any other error must come from the fault.
 async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls) {
     // `make_call` creates a recipe handle, and returns a closure that makes one call on it.
     make_call(&env.other_client)().await.unwrap();
@@ -166,13 +175,13 @@ async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
 async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let rival = (recipe.acquire_as_rival)(&env.other_client).await.unwrap();
-    let node = rival.node();
+    let rival_node = rival.node();
     let take = async {
         let holder = env.retry_once(async || (recipe.acquire)(&env.client).await).await;
         // The rival's node must be gone, but ours may now have its path: all claims of a work
         // queue's item have the same name.
-        let has_reused_path = holder.node() == node;
-        assert!(has_reused_path || env.data(&node).is_none(), "there are two holders");
+        let has_reused_path = holder.node() == rival_node;
+        assert!(has_reused_path || env.data(&rival_node).is_none(), "there are two holders");
         holder
     };
     let release = async {
@@ -291,9 +300,9 @@ async fn check_write_count(env: &TestEnv, name: &str, recipe: &CountedWrite) {
     let only_fault_is_disconnect = env.faults().len() == 1 && env.has_lost_connection() && !env.has_lost_session();
     // An *exact* recipe promises to find out whether its write was applied despite a disconnect.
     if recipe.is_exact && only_fault_is_disconnect {
-        // The first write of `unique_updates` is a plain create, with no version to check. A
-        // stalled server could still apply it if any client deleted the node, so its outcome stays
-        // unknown.
+        // To be certain, the recipe must rule out that a stalled write is applied later. A version
+        // check can do that, but the first write of `unique_updates` is a create, which has none.
+        // It could succeed whenever the node is missing again, so its outcome stays unknown.
         let is_first_exempt = name == "unique_updates" && env.has_late_write();
         if !is_first_exempt {
             assert_eq!(first, Applied::Yes, "the client can find out what was lost");

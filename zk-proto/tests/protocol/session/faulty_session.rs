@@ -26,7 +26,8 @@ pub(super) enum Fault {
     Stopped,
     /// The servers have no leader.
     NoLeader,
-    /// Connections are closed, and name servers do not answer.
+    /// Name servers do not answer. The connection is closed too, because the client only looks up
+    /// names when it reconnects.
     NoDns,
     /// An operator closes the session.
     Killed,
@@ -56,6 +57,7 @@ impl Fault {
             Self::NoNetwork => &["network-lost", "server-unreachable"],
             Self::Stopped => &["servers-down"],
             Self::NoLeader => &["no-quorum", "election-too-long"],
+            // The slow step of the connection attempt is the name lookup.
             Self::NoDns => &["step-too-slow"],
             Self::Killed => &["ended-by-server"],
             Self::Closed => &["server-closed"],
@@ -177,8 +179,10 @@ impl FaultySession {
         self.wall_time = to;
         self.start_due_faults();
         if self.is_active(Fault::NoLeader) {
-            // A new leader gives each session its whole timeout again.
-            self.last_contact = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap().to;
+            // A new leader gives each session its whole timeout again. As a simplification, the
+            // model counts that timeout from the last election in the schedule.
+            let last_election = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap();
+            self.last_contact = last_election.to;
         }
         self.skip_client_pauses();
         if self.wall_time != before && self.is_server_responsive() {
@@ -186,6 +190,8 @@ impl FaultySession {
         }
     }
 
+    /// Applies the one-time effects of the faults that begin exactly now. A fault that begins in
+    /// the middle of a skipped pause has only its lasting effects, through `is_active`.
     fn start_due_faults(&mut self) {
         for period in self.periods.clone() {
             if period.from != self.wall_time {
@@ -194,6 +200,8 @@ impl FaultySession {
             match period.fault {
                 Fault::Killed => {
                     self.is_killed = true;
+                    // Before the handshake, the server does not know whose connection this is. It
+                    // will answer that handshake with "session expired" instead.
                     if self.is_handshake_done() {
                         self.close_from_server();
                     }
@@ -204,6 +212,7 @@ impl FaultySession {
         }
     }
 
+    /// Jumps to the end of any stall or suspension, because the client does not run during those.
     fn skip_client_pauses(&mut self) {
         while let Some(pause) = self.active_period(&[Fault::Stall, Fault::Suspension]) {
             if pause.fault == Fault::Suspension {
@@ -304,14 +313,16 @@ impl FaultySession {
         while let Some(link) = &mut self.link {
             let Ok(Some(_)) = split_frame(&mut link.to_server, usize::MAX) else { return };
             // A client without an id asks for a new session, which cannot have expired.
-            let handshake = if is_expired && self.session.id().is_some() {
-                Handshake::session_expired()
+            let resumes_expired_session = is_expired && self.session.id().is_some();
+            let answer = if link.is_handshake_done {
+                // After the handshake, this idle session sends only pings.
+                reply(PING_XID, 0, ErrorCode::Ok, &[])
+            } else if resumes_expired_session {
+                Handshake::session_expired().frame()
             } else {
-                Handshake { timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(), ..Handshake::default() }
+                let timeout_ms = i32::try_from(self.timeout.as_millis()).unwrap();
+                Handshake { timeout_ms, ..Handshake::default() }.frame()
             };
-            // After the handshake, this idle session sends only pings.
-            let answer =
-                if link.is_handshake_done { reply(PING_XID, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
             link.is_handshake_done = true;
             self.last_contact = self.last_contact.max(self.wall_time);
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);

@@ -1,4 +1,4 @@
-//! The operations that each release supports.
+//! The operations that each release supports, and those that need the leader.
 
 use zk_proto::code::OpCode;
 
@@ -95,6 +95,7 @@ mod tests {
             ),
             (Version::V3_9, &[]),
         ];
+        // `Keeper26` does not follow this rule: it sorts last, but lacks some operations of 3.8.
         for version in [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9] {
             for (since, ops) in introduced {
                 for &op in ops {
@@ -170,7 +171,8 @@ mod tests {
         assert!(harness.wants_close(connection));
 
         let connection = harness.connect();
-        // Refused credentials leave the connection open. `closeSession` closes it without a reply.
+        // Keeper refuses every scheme but `digest`, and leaves the connection open. `closeSession`
+        // closes it without a reply.
         let refused = AuthPacket { auth_type: 0, scheme: text("ip"), auth: Secret::from("x") };
         assert_eq!(harness.call(connection, OpCode::Auth, &refused).header.err, ErrorCode::AuthFailed);
         assert!(!harness.wants_close(connection));
@@ -188,6 +190,7 @@ mod tests {
         }
         let cases = [
             Case { version: Version::V3_4, op: OpCode::Create, err: ErrorCode::Ok },
+            // 3.4 supports the multi itself, but cannot decode a `Create2` inside it.
             Case { version: Version::V3_4, op: OpCode::Create2, err: ErrorCode::MarshallingError },
             Case { version: Version::V3_5, op: OpCode::Create2, err: ErrorCode::Ok },
         ];

@@ -36,14 +36,16 @@ const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
-// How to count the end of a membership or an assignment. Some of these calls are cancelled within
-// their first few polls, to interrupt them halfway.
+// Settings for `Worker::release`, which ends a membership (`Share::leave`) or an assignment
+// (`Partition::release`) in a random way. It drops the handle, awaits the call, or cancels the call
+// within its first few polls to interrupt it halfway.
 const LEAVE: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "share dropped", success_counter: "share left" };
 const RELEASE: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 4, drop_counter: "dropped", success_counter: "released" };
 
-/// An id that several processes use. One gets its node, and the others are `Blocked`.
+/// An id that several processes use. Each member needs a node named after its id, so only one of
+/// them becomes an active member. The others are `Blocked` until that node is deleted.
 const COMMON_ID: &str = "common";
 
 /// Partitions that the members of a group share.
@@ -117,9 +119,10 @@ struct PartitionScript {
     set_count: usize,
     join_count: Cell<u64>,
     members: Registry<Member>,
-    /// The partitions that were assigned and not returned.
+    /// Which member has which partition, from `Share::next` until the release.
     assigned: Registry<Assignment>,
-    /// The partitions that clients believe to hold.
+    /// The same partitions by the paths of their lock nodes, so that a check can leave out those
+    /// whose node was deleted.
     assumed_holds: AssumedHolds<usize>,
 }
 
@@ -182,7 +185,8 @@ impl PartitionScript {
         Ok(())
     }
 
-    /// If all members use the same set, their numbers of partitions must differ by one at most.
+    /// In a run with one set, the members' numbers of partitions must differ by one at most. With
+    /// two sets, members compete for the common partitions, so the result may be uneven.
     fn check_shares_are_even(&self, active: &[&Member]) -> Result<(), Violation> {
         if self.set_count > 1 {
             return Ok(());
@@ -225,9 +229,12 @@ impl Worker<PartitionScript> {
         self.create_empty_nodes(&GUARDED).await;
         while self.is_active() {
             if let Some(member) = self.join(&partitioner, set, task) {
+                // Work as a member for a random time.
                 _ = self.timeout_up_to_ms(15_000, self.accept_partitions(&member)).await;
                 let is_blocked = matches!(member.share.membership().state(), KeptState::Blocked { .. });
                 if self.have_faults_ended() {
+                    // Stay in the group until the run ends, so that `check_at_rest` finds a stable
+                    // assignment.
                     self.count_member_at_rest(&member);
                     self.count_if(is_blocked, "blocked at rest");
                     until_phase(&self, Phase::Leaving, self.accept_partitions(&member)).await;
@@ -275,6 +282,7 @@ impl Worker<PartitionScript> {
     async fn accept_partitions(&self, member: &Member) {
         while let Ok(partition) = member.share.next().await {
             self.spawn(self.clone().hold(member.number, partition));
+            // Imitate a busy program: a partition may be lost or reassigned before it is accepted.
             let is_slow = !self.have_faults_ended() && self.once_in(4);
             if is_slow && self.sleep_up_to_ms(3_000).await.is_err() {
                 return;
@@ -295,6 +303,7 @@ impl Worker<PartitionScript> {
         let assignment = self.shared.assigned.add(&self, assignment);
         let assumed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
+        // "asked for" means that the recipe has asked the member to give the partition back.
         match self.use_partition(&partition, GUARDED[index]).await {
             Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
             Some(PartitionEnd::Left) => self.count("asked for: Left"),
@@ -303,7 +312,8 @@ impl Worker<PartitionScript> {
             None => {}
         }
 
-        // The work takes time to stop, and relies on the partition meanwhile.
+        // Real work takes time to stop. Meanwhile, no other member may get the partition as long as
+        // its lock node exists.
         let pause = self.millis(0, 2_000);
         if self.phase() < Phase::Leaving {
             _ = self.sleep(pause).await;
@@ -339,6 +349,7 @@ impl Worker<PartitionScript> {
                 end => return end.ok(),
             }
         }
+        // The faults have ended. Stop interfering, and keep the partition for `check_at_rest`.
         let mut end = None;
         cancel_on(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
         end

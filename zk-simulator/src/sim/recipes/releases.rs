@@ -36,7 +36,8 @@ const WRITING: &str = "/config/writing";
 /// that the application finds invalid.
 const INVALID_NUMBER: u64 = 13;
 
-/// Valid releases have a number below this, so that none is `INVALID_NUMBER`.
+/// Valid releases have a number below this, so that none is `INVALID_NUMBER`. As a multiple of six,
+/// it makes each [`setting_count`] equally likely.
 const VALID_NUMBERS: usize = 12;
 
 /// The node name of the setting `db/0`, which every release has.
@@ -73,8 +74,9 @@ workload! {
     ],
 }
 
-/// The content of a release. It has [`setting_count`] settings, each of which contains both fields,
-/// so that a mix of two releases is detected.
+/// The content of a release, unrelated to the version of a ZooKeeper node. It is stored as
+/// [`setting_count`] settings. Each contains both fields, so that a mix of two releases is
+/// detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     /// Unique for each call that publishes.
@@ -163,6 +165,8 @@ impl Publications {
         // 1. A stalled server holds back the write, and the call reports a failure.
         // 2. The pointer is deleted and recreated, and has the expected version again.
         // 3. The write finally arrives, and succeeds.
+        //
+        // Step 2 shows as a creation zxid between the report (step 1) and the write (step 3).
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
         let is_allowed = oracle.is_late_write(switched_at) && was_recreated;
@@ -204,12 +208,10 @@ impl Worker<Publications> {
 
     /// Subscribes to the current release, checks some views, and starts over.
     async fn run_subscriber(self) {
-        let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
-            seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_read_denied(seen)
-        };
         while self.is_active() {
             let followed = self.releases().follow().expect("the path is valid");
             let changed = async |previous: &_| followed.changed(previous).await;
+            // The scope says where an injected ACL or quota may explain an error.
             let scope = self.call_scope(&[PATH]);
             let check = |previous: &_, seen: &_| self.expect(self.check_view(&scope, previous, seen));
             self.follow_views(&scope, MAX_VIEWS, || followed.current(), changed, check, is_newest).await;
@@ -225,6 +227,7 @@ impl Worker<Publications> {
         previous: &ReleaseView<Version>,
         seen: &ReleaseView<Version>,
     ) -> Result<(), Violation> {
+        // In this message, "behind" means that `seen` came after `previous`.
         let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {previous:?}")));
         self.count_if(seen.is_stale(), "seen stale");
         // `set_by` is the zxid of the write to the pointer that the view reflects.
@@ -298,6 +301,7 @@ impl Worker<Publications> {
     }
 
     async fn publish_and_cancel(&self, releases: &Releases) {
+        // A publication takes several requests, so vary the point at which it is interrupted.
         let polls = self.below(12);
         let version = self.next_version();
         self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
@@ -316,6 +320,7 @@ impl Worker<Publications> {
     }
 
     /// Publishes only if `seen` is still current, and checks that a success did replace `seen`.
+    /// In the counters, "as expected" refers to this condition.
     async fn publish_after(&self, releases: &Releases, seen: &ReleaseView<Version>) {
         let version = self.next_version();
         let scope = self.call_scope(&[PATH]);
@@ -366,7 +371,8 @@ impl Worker<Publications> {
         self.delete_as_operator(&format!("{RELEASES}/{name}/{FIRST_SETTING}"), "damaged").await;
     }
 
-    /// Checks that a publication became current exactly if it was reported as applied.
+    /// Checks that a publication became current if it was reported as applied, and that it did not
+    /// if it was reported as not applied.
     fn check_outcome(
         &self,
         scope: &CallScope,
@@ -414,6 +420,15 @@ fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
     let setting = format!("{RELEASES}/{name}/{FIRST_SETTING}");
     let states = oracle.states(&setting, Zxid(0), oracle.last());
     states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
+}
+
+/// Returns whether a subscriber has caught up, as it must after the faults have ended.
+///
+/// Its view must reflect the last write to the pointer, whose zxid is `set_by`. If an injected ACL
+/// kept it from reading that release, it must also have retried the read.
+fn is_newest(seen: &ReleaseView<Version>, oracle: &Oracle) -> bool {
+    let last_pointer_write = oracle.node(CURRENT).map(|node| node.mzxid);
+    seen.set_by() == last_pointer_write && !seen.is_stale() && !is_read_denied(seen)
 }
 
 fn is_read_denied(view: &ReleaseView<Version>) -> bool {

@@ -1,30 +1,48 @@
-//! Unit tests of `recipes::kept::action`.
+//! Tests `next_action`, which chooses the next step of a `KeptNode`. That recipe keeps a node on
+//! the server with the data that the caller wants, and repairs it after any change.
+//!
+//! The choice compares the node's `Stat` with what the client remembers. The client numbers the
+//! caller's data: each new value gets the next *generation*. `KnownData` records which generation
+//! the node had when the client last saw its data, and the node's `mzxid` at that time.
 
 use super::*;
 
 const OURS: SessionId = SessionId(7);
+/// An earlier session of this client.
 const FORMER: SessionId = SessionId(6);
+/// A session of another client.
 const OTHER: SessionId = SessionId(9);
 /// The `ephemeral_owner` of a persistent node.
-const NONE: SessionId = SessionId(0);
+const PERSISTENT: SessionId = SessionId(0);
 
-const CURRENT: KnownData = KnownData { generation: 3, mzxid: Zxid(12) };
-const OUTDATED: KnownData = KnownData { generation: 2, ..CURRENT };
+/// The last write to the node that the client knows of.
+const SEEN_WRITE: Zxid = Zxid(12);
+/// A later write: another client's, or one of ours whose reply was lost.
+const UNSEEN_WRITE: Zxid = Zxid(13);
 
-fn view(known: Option<KnownData>) -> LocalView<'static> {
+/// The generation of the caller's latest data. The exact value does not matter.
+const WANTED_GENERATION: u64 = 3;
+/// When last seen, the node had the caller's latest data.
+const CURRENT: KnownData = KnownData { generation: WANTED_GENERATION, mzxid: SEEN_WRITE };
+/// The caller has set new data since the node was last seen.
+const OUTDATED: KnownData = KnownData { generation: WANTED_GENERATION - 1, mzxid: SEEN_WRITE };
+
+/// Describes a client that wants an ephemeral node. If a *foreign* node (another client's) occupies
+/// the path, this client waits until that node is deleted.
+fn ephemeral_view(known: Option<KnownData>) -> LocalView<'static> {
     LocalView {
         session: OURS,
         former_sessions: &[FORMER],
         is_ephemeral: true,
         on_foreign: OnForeign::Wait,
-        generation: 3,
+        generation: WANTED_GENERATION,
         known,
     }
 }
 
-/// An `mzxid` of 12 is that of `CURRENT`, and 13 is a later write.
-fn node(owner: SessionId, mzxid: i64) -> Stat {
-    Stat { ephemeral_owner: owner, czxid: Zxid(10), mzxid: Zxid(mzxid), ..Stat::default() }
+fn node(owner: SessionId, last_write: Zxid) -> Stat {
+    // Any earlier zxid would do for the node's creation.
+    Stat { ephemeral_owner: owner, czxid: Zxid(10), mzxid: last_write, ..Stat::default() }
 }
 
 #[test]
@@ -36,30 +54,40 @@ fn the_next_action_follows_from_the_owner_and_the_last_write() {
     }
     let cases = [
         Case { stat: None, known: None, expected: Action::Create },
-        Case { stat: Some(node(OURS, 12)), known: Some(CURRENT), expected: Action::UpToDate },
-        Case { stat: Some(node(OURS, 12)), known: Some(OUTDATED), expected: Action::Write },
-        Case { stat: Some(node(OURS, 13)), known: Some(CURRENT), expected: Action::Read },
-        Case { stat: Some(node(OURS, 13)), known: Some(OUTDATED), expected: Action::Read },
-        Case { stat: Some(node(OURS, 12)), known: None, expected: Action::Read },
-        Case { stat: Some(node(FORMER, 12)), known: Some(CURRENT), expected: Action::TakeOver },
-        Case { stat: Some(node(OTHER, 12)), known: None, expected: Action::Wait },
-        Case { stat: Some(node(NONE, 12)), known: None, expected: Action::Wait },
+        // The client has seen the last write, so it knows whether the node has the wanted data.
+        Case { stat: Some(node(OURS, SEEN_WRITE)), known: Some(CURRENT), expected: Action::UpToDate },
+        Case { stat: Some(node(OURS, SEEN_WRITE)), known: Some(OUTDATED), expected: Action::Write },
+        // An unseen write may have stored anything, including the wanted data. Only a read can tell
+        // whether another write is needed.
+        Case { stat: Some(node(OURS, UNSEEN_WRITE)), known: Some(CURRENT), expected: Action::Read },
+        Case { stat: Some(node(OURS, UNSEEN_WRITE)), known: Some(OUTDATED), expected: Action::Read },
+        // The same is true for any `mzxid` if the client remembers nothing.
+        Case { stat: Some(node(OURS, SEEN_WRITE)), known: None, expected: Action::Read },
+        // The data is right, but the server will delete this node when it expires the former
+        // session. `TakeOver` replaces it with a node of the current session.
+        Case { stat: Some(node(FORMER, SEEN_WRITE)), known: Some(CURRENT), expected: Action::TakeOver },
+        // Both nodes are foreign: the first has another owner, and the second has the wrong mode.
+        Case { stat: Some(node(OTHER, SEEN_WRITE)), known: None, expected: Action::Wait },
+        Case { stat: Some(node(PERSISTENT, SEEN_WRITE)), known: None, expected: Action::Wait },
     ];
     for Case { stat, known, expected } in cases {
-        assert_eq!(next_action(stat.as_ref(), &view(known)), expected, "{stat:?}, {known:?}");
+        assert_eq!(next_action(stat.as_ref(), &ephemeral_view(known)), expected, "{stat:?}, {known:?}");
     }
 }
 
 #[test]
-fn a_persistent_node_belongs_to_every_client_and_an_ephemeral_one_to_its_session() {
-    let view = LocalView { is_ephemeral: false, ..view(Some(CURRENT)) };
+fn a_client_that_wants_a_persistent_node_adopts_any_persistent_node_but_no_ephemeral_one() {
+    let persistent_view = LocalView { is_ephemeral: false, ..ephemeral_view(Some(CURRENT)) };
     let table = [
-        (node(NONE, 12), Action::UpToDate),
-        (node(NONE, 13), Action::Read),
-        (node(OURS, 12), Action::Wait),
-        (node(FORMER, 12), Action::Wait),
+        // A persistent node has no owner, so the client treats it as its own.
+        (node(PERSISTENT, SEEN_WRITE), Action::UpToDate),
+        (node(PERSISTENT, UNSEEN_WRITE), Action::Read),
+        // An ephemeral node has the wrong mode. It counts as foreign even if one of this client's
+        // sessions owns it.
+        (node(OURS, SEEN_WRITE), Action::Wait),
+        (node(FORMER, SEEN_WRITE), Action::Wait),
     ];
     for (stat, expected) in table {
-        assert_eq!(next_action(Some(&stat), &view), expected, "{stat:?}");
+        assert_eq!(next_action(Some(&stat), &persistent_view), expected, "{stat:?}");
     }
 }

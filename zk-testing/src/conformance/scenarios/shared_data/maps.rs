@@ -134,6 +134,7 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
 pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {
     let client = context.client().await;
     client.create("/settings", b"").await.unwrap();
+    // `ADMIN` allows neither reads nor writes, but lets the test change the ACL later.
     let hidden = [Acl::new(Perms::ADMIN, "world", "anyone")];
     client.create("/settings/hidden", b"2").acl(&hidden).await.unwrap();
     let map = map(&client, "/settings");
