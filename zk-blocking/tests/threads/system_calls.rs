@@ -60,7 +60,7 @@ fn has_no_overhead(calls: &Calls) -> bool {
     let [writes, polls, reads] =
         ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
     let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
-    // On a slower machine, there are more of these checks for each request.
+    // The background thread checks on a timer, so a slower run has more takeover checks.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
     // A caller normally waits in a blocking read with a short timeout. If a reply takes longer, the
     // caller uses `epoll_wait` for a while instead. That is common on a busy machine, so only half

@@ -38,9 +38,13 @@ impl<'a> ImportForecast<'a> {
         }
     }
 
-    /// Prints the warnings. The caller passes the source's counters as `omitted_counters` if the
-    /// export left them out and the user should be warned of that.
+    /// Prints the warnings.
+    ///
+    /// To warn of lost counters too, pass `omitted_counters`. It has visited the exported nodes,
+    /// and knows which counters would *lag*: recreating the children leaves them lower than in the
+    /// source.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
+        // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);
         if let Some(omitted) = omitted_counters {
             self.warn_of_lost_counters(omitted);
@@ -67,15 +71,14 @@ impl<'a> ImportForecast<'a> {
     }
 
     fn warn_of_lost_counters(&self, omitted: LagFinder) {
-        // A counter *lags* if creating the node's children leaves it below its value in the source.
-        // It need not be lost: an import also advances counters past the numbers in child names,
-        // for example to 42 for `item-0000000041`.
+        // Not every lagging counter is lost: an import also advances counters past the numbers in
+        // child names, for example to 42 for `item-0000000041`.
         let mut lost = omitted.finish();
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
         if let Some(first) = lost.first() {
-            let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
+            let loss_phrase = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
             note(format_args!(
-                "zk: {} {are_lost} that of {}: after an import, sequential nodes there repeat their \
+                "zk: {} {loss_phrase} that of {}: after an import, sequential nodes there repeat their \
                  numbers (--counters keeps them)",
                 lost.len(),
                 first.path

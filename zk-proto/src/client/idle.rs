@@ -1,9 +1,12 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! A simulated day has tens of thousands of heartbeats and *rechecks* (or *checks*), in which a
-//! recipe reads a watched node's `Stat` in case an ACL has hidden an event. Running them all takes
-//! seconds in a debug build. The cluster's server runs in the same process, so it knows when they
-//! would have no effect.
+//! A simulated day has tens of thousands of heartbeats and *rechecks*, in which a recipe reads a
+//! watched node's `Stat` in case an ACL has hidden an event. Running them all takes seconds in a
+//! debug build. So the cluster suspends rechecks until an ACL denies reads, and skips heartbeats
+//! while the driver sleeps.
+//!
+//! The cluster must also recognize periodic requests, to inject no faults there: a fault at the
+//! last one would leave a test no time to recover.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -17,7 +20,7 @@ pub struct Idling(pub(super) Weak<Shared>);
 
 /// The state of a client whose driver sleeps through heartbeats.
 pub(crate) struct SkippedHeartbeats {
-    /// The driver's clock. Without it, the client's time would stand still for callers.
+    /// The driver's clock, from which callers update the client's time while the driver sleeps.
     clock: Arc<dyn Fn() -> Instant + Send + Sync>,
     /// The number of heartbeats skipped so far.
     count: u64,
@@ -38,7 +41,7 @@ impl Idling {
         });
     }
 
-    /// Starts a new record of rechecks, so that the cluster can tell them from a test's reads.
+    /// Makes recipes record their rechecks, which look like any other `exists` on the wire.
     pub fn note_checks(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.lock().rechecks_in_flight = Some(Vec::new());
@@ -62,7 +65,7 @@ impl Idling {
     }
 
     /// Begins to skip heartbeats. Call [`resume_heartbeats`](Self::resume_heartbeats) before the
-    /// driver runs.
+    /// driver is polled again, so that it does not find them overdue.
     ///
     /// Returns `None`, and skips nothing, if the client is busy or gone. Otherwise the inner option
     /// is the client's next deadline apart from heartbeats, if it has one.
@@ -76,21 +79,22 @@ impl Idling {
         Some(state.deadline_without_heartbeats())
     }
 
-    /// Ends the skipping. Returns how many heartbeats were skipped, and when the last one or the
-    /// last request was sent. Returns `None` if the client was not skipping, or is gone.
+    /// Stops skipping. Returns what the server needs to catch up: the number of skipped heartbeats,
+    /// and the time of the last send, real or skipped. `None` if the client is gone or not
+    /// skipping.
     pub fn resume_heartbeats(&self, now: Instant) -> Option<(u64, Instant)> {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
-        let before = state.skipped_heartbeats.take()?.count;
+        let already_counted = state.skipped_heartbeats.take()?.count;
         // The session treats the heartbeats that were due by `now` as sent and answered.
         let (count, last_sent) = state.session.skip_heartbeats(now);
-        Some((before + count, last_sent))
+        Some((already_counted + count, last_sent))
     }
 }
 
 impl ClientState {
-    /// While heartbeats are being skipped, counts those that were due by now, and advances the
-    /// client's time to the last send.
+    /// Runs whenever the state is locked. Treats the heartbeats due by now as sent and answered,
+    /// and advances the client's time to the last one, as a driver that woke for each would have.
     pub(super) fn count_skipped_heartbeats(&mut self) {
         let Some(skipped_heartbeats) = &mut self.skipped_heartbeats else { return };
         let (count, last_sent) = self.session.skip_heartbeats((skipped_heartbeats.clock)());

@@ -48,8 +48,8 @@ impl TestEnv {
     }
 }
 
-/// As `run`, but `env.client` connects only in `lose_quorum`. A read-only server would not resume
-/// an earlier session.
+/// Like `run`, but leaves `env.client` unconnected, because a read-only server cannot resume a
+/// session. The test calls `lose_quorum`, which makes the server read-only and connects the client.
 fn run_without_session<F: Future<Output = ()>>(script: impl FnOnce(TestEnv) -> F) {
     run_unconnected(Version::default(), identity, script);
 }
@@ -104,8 +104,8 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
         let candidate = latch.campaign();
         let first = wait_for_term(&candidate).await;
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
-        // `revoke` only asks the leader to step down, by writing to its node. That fires the
-        // leader's watch, and makes it read the node again.
+        // `revoke` writes to the leader's node, as a request to step down that this test ignores.
+        // The write fires the leader's watch, and makes it read the node again.
         revoke(&env.other_client, first.path()).await.unwrap();
         // The session timeout is 60 s. The first check is well within it, the second beyond it.
         env.sleep_ms(10_000).await;
@@ -188,13 +188,14 @@ fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
         env.forbid(delivery.claim(), Perms::READ).await;
         env.other_client.delete(delivery.item().path()).await.unwrap();
 
-        // The claim is checked first, so the error takes precedence over `Settled::Gone`.
+        // The ack checks the claim first, so it fails before it can find that the item is gone.
         assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
     });
 }
 
-/// Another version has two possible causes: another worker has claimed the item, or a new item has
-/// taken its name. Only reading the item can tell which, so the ack reports the refused read.
+/// An ack expects the version that the item had at delivery. A mismatch means that another worker
+/// has claimed the item, or that a new item has taken its name. Only reading the item can tell
+/// which, so the ack reports the refused read.
 #[test]
 fn an_ack_does_not_guess_why_an_unreadable_item_has_another_version() {
     run(async |env| {
@@ -325,7 +326,7 @@ async fn calls_without_writes(env: TestEnv, refuse_writes: impl AsyncFnOnce(&Tes
     assert!(matches!(lease(client, "us").try_obtain(SECOND).await, Ok(Leased::Held { .. })));
     assert_eq!(lease(client, "us").give_up().await, Ok(false));
 
-    // Takes from empty queues.
+    // Takes from empty queues. With `in_turn`, consumers would normally line up behind a lock.
     let queue = Queue::new(client, "/a/queue").unwrap();
     assert!(queue.take_timeout(SECOND).await.unwrap().is_none());
     assert!(queue.in_turn().take_timeout(SECOND).await.unwrap().is_none());
@@ -432,7 +433,8 @@ fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
     run(async |env| {
         env.set_quota(10).await;
         // A *release* is one published version of a configuration. The large one needs too many
-        // nodes.
+        // nodes. Servers check a quota against the usage before each transaction, so one large
+        // transaction would pass. `batch(1)` writes each setting separately.
         let releases = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(1);
         let large: Settings = (0..20).map(|key| (key.to_string(), "value".into())).collect();
         assert_eq!(releases.publish(&large).await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));

@@ -1,4 +1,7 @@
-//! Which calls `Builder::request_timeout`, the default timeout, applies to.
+//! The scope of the default timeout, `Builder::request_timeout`.
+//!
+//! It limits calls that wait only for the server, such as `try_acquire`. It does not limit
+//! background tasks, or waits for another client, as in `acquire`.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 //!
@@ -8,6 +11,7 @@
 use crate::prelude::*;
 
 const LIMIT: Duration = Duration::from_millis(500);
+/// A timeout of a request that was certainly not applied: it was never sent, or was throttled.
 const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };
 
 fn with_request_timeout(builder: Builder) -> Builder {
@@ -36,7 +40,8 @@ fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
             assert_eq!(assert_takes(&env, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&env, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&env, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
-            // Return the request without awaiting it: it completes only after the outage.
+            // This request completes only after the outage, so return it without awaiting it. The
+            // `Some` keeps clippy from reporting a forgotten `.await`.
             Some(unlimited)
         });
 
@@ -53,6 +58,8 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
         let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
         let updater = Update::new(client, "/a").unwrap();
         let calls = async {
+            // Recipes with a retry policy report the timeout as `GaveUp`, and the others as an
+            // error.
             let gave_up = assert_takes(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
@@ -146,8 +153,9 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let second = work.take().await.unwrap();
 
         let calls = async {
-            // A put times out with default options, with receipts (`exact`), and with a size limit
-            // and retries (`put_again`). Any limit would do that leaves room in the queue.
+            // A put times out however it handles a lost reply: by default, by finding out the
+            // result (`exact`), or by resending (`put_again`). Any size limit that leaves room
+            // would do.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
                 assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
             }
@@ -224,8 +232,8 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
         let several = MultiLock::new(client, ["/c", "/d"]).unwrap().acquire().await.unwrap();
         let member = Group::new(client, "/e").unwrap().join("us", b"").unwrap();
         member.joined().await.unwrap();
-        let share = Partitioner::new(client, "/f", ["p"]).unwrap().join("us").unwrap();
-        let partition = share.next().await.unwrap();
+        let partitioner_member = Partitioner::new(client, "/f", ["p"]).unwrap().join("us").unwrap();
+        let partition = partitioner_member.next().await.unwrap();
 
         let shutdown = async {
             drop(dropped);
@@ -234,7 +242,7 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
                 assert_takes(&env, LIMIT, several.release()).await,
                 assert_takes(&env, LIMIT, member.leave()).await,
                 assert_takes(&env, LIMIT, partition.release()).await,
-                assert_takes(&env, LIMIT, share.leave()).await,
+                assert_takes(&env, LIMIT, partitioner_member.leave()).await,
             ];
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
             // Stay disconnected well beyond `LIMIT`: the background deletes must not give up.
@@ -292,6 +300,7 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             KeptNode::new(client, "/kept/a").unwrap().keep().established().await.unwrap();
             drop(Partitioner::new(client, "/partitioner", ["p"]).unwrap().join("us").unwrap().next().await.unwrap());
             TreeCache::new(client, "/work").unwrap().synced().await.unwrap();
+            // Any existing node would do for the value.
             SharedValue::new(client, "/queue", Utf8).unwrap().ready().await.unwrap();
             drop((candidate, queue, work));
             env.wait_for_retries().await;

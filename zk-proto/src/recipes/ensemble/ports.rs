@@ -21,14 +21,15 @@ pub(super) enum Ports {
     Secure,
     /// Those of the connect string, because a proxy or container maps the ports.
     Mapped,
-    /// The ports in the configuration, although the connect string has another one. Several members
-    /// share a host, and a single port cannot reach them all.
+    /// The listed ports, although no seed uses one. Several members share a seed's host, so the
+    /// seed's port cannot reach them all.
     SharedHost,
 }
 
 impl Ports {
-    /// Prefers a seed whose host and port are listed, and then the `earlier` inference. A seed
-    /// whose host alone is listed comes last: its port may be mapped, or just out of date.
+    /// Prefers a seed whose host and port are listed, then the result for the `earlier`
+    /// configuration. A seed whose host alone is listed comes last: its port may be mapped, or just
+    /// out of date. Returns `None` if none of these exists.
     pub(super) fn infer(members: &[Member<'_>], seeds: &Servers, earlier: Option<Self>) -> Option<Self> {
         listed_ports(members, seeds).or(earlier).or_else(|| mapped_ports(members, seeds))
     }
@@ -57,8 +58,8 @@ fn mapped_ports(members: &[Member<'_>], seeds: &Servers) -> Option<Ports> {
 
 /// Returns the members' numbers and addresses, with the ports that the client has to use.
 ///
-/// All get the first seed's security setting. If the seed has no scheme such as `tls://`, they use
-/// TLS if the client has a TLS configuration (`has_tls`).
+/// Each address gets the first seed's security setting. A seed without a scheme such as `tls://`
+/// uses TLS if the client has a TLS configuration (`has_tls`).
 pub(super) fn client_addresses(
     members: &[Member<'_>],
     seeds: &Servers,
@@ -74,7 +75,7 @@ pub(super) fn client_addresses(
             // Listed TLS ports are known to speak TLS, so they override the inference.
             _ if uses_tls && lists_tls_ports => member.secure,
             Some(Ports::Mapped) => Some((member.host, seed_port(seeds, member.host)?)),
-            // With `client.portUnification`, the plain port speaks TLS too.
+            // A seed uses a plain port. For a TLS client, that implies `client.portUnification`.
             Some(Ports::Plain) => member.plain,
             // Nothing shows that the plain port speaks TLS, so a TLS client skips the member.
             Some(Ports::SharedHost) | None => member.plain.filter(|_| !uses_tls),

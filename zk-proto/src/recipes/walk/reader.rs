@@ -21,9 +21,9 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// `getData` is the only read with a `Stat` that can be batched. If the program declares nodes to
-/// be at most this large (`small_nodes`), the walk uses it even if it wants only the `Stat`.
-/// Sending this much unwanted data costs a server about as much as one unbatched read.
+/// The largest `small_nodes` setting at which the walk reads a node's data just for its `Stat`.
+/// `getData` is the only read with a `Stat` that can be batched, and sending this much unwanted
+/// data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
 /// A node is given up when its reads have failed this often in total with `Error::Lost`. The client
@@ -145,7 +145,7 @@ impl ReplyFuture {
 impl Reader {
     pub(super) fn new(client: &Client) -> Self {
         Self {
-            // A read's timeout does not count the time that it waits behind the walk's other reads.
+            // With `pipelined`, a read's timeout excludes its wait behind the walk's other reads.
             client: client.pipelined(),
             share: WindowShare::default(),
             parts: Parts { data: true, stat: false, acl: false },
@@ -315,6 +315,7 @@ impl Reader {
 
     fn should_resend(&self, key: NodeKey, error: &Error) -> bool {
         match error {
+            // The send queue or the server is overloaded.
             Error::Full | Error::Server(ErrorCode::ThrottledOp) => true,
             Error::Lost => self.nodes[key].lost_replies < MAX_LOST_REPLIES,
             // The client replaces an expired session, and the new one takes the read.

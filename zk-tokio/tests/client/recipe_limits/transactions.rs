@@ -22,8 +22,9 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
         |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
 
     // The server expands `creator_all` to the user's id in each create, so the log record is much
-    // larger than the request. The client estimates its size, and refuses to send more than twice
-    // the default `jute.maxbuffer`. Any counts on either side of that limit would do.
+    // larger than the request. Followers leave the quorum if a record is above about 2 MiB. So the
+    // client refuses one that may exceed twice the default `jute.maxbuffer` of 1,048,575 bytes. Any
+    // counts on either side of that limit would do.
     assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
     assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
@@ -36,12 +37,17 @@ async fn an_empty_transaction_does_not_reach_the_server() {
     assert!(!cluster.requests().contains_key(&OpCode::Multi));
 }
 
+/// Before `transact` creates a node, it reads the parent's `Stat`. If the reply to the create is
+/// lost, an unchanged child list then proves that a retry is safe. A parent that was missing proves
+/// nothing, because it may have appeared in time for the create:
+///
+/// * 0 s: `transact` finds `/accounts/a` missing. Each reply takes 1 s.
+/// * 1 s: it finds the parent missing too.
+/// * 1.5 s: the operator creates the parent.
+/// * 2 s: the write is applied, and its reply is lost. A retry would append "+1" again.
 #[tokio::test(start_paused = true)]
 async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_reply() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
-    // The parent is missing when `transact` begins to read, but exists when it writes. The write
-    // is applied, and its reply is lost. A retry would append "+1" a second time.
-    // The parent matters because the client judges a lost create by the parent's child list.
     cluster.delay_replies(SECOND);
     cluster.cut_after(OpCode::Multi);
     let append = transact(&client, RetryPolicy::default(), async |nodes: &mut Transaction| {
@@ -49,33 +55,39 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
         nodes.write("/accounts/a", [&before[..], b"+1"].concat())
     });
     let create_parent = async {
-        // Each reply takes 1 s, so this falls between the first reply and the second.
         sleep(SECOND * 3 / 2).await;
         operator.create("/accounts", b"").await.unwrap();
     };
 
-    // The client finds "+1" afterwards, but another client could have written the same bytes. So it
-    // cannot report `Applied`.
+    // Without an earlier child list to compare with, the client cannot tell what happened.
     assert_eq!(tokio::join!(append, create_parent).0, Ok(Outcome::Unknown));
     assert_eq!(cluster.get("/accounts/a").unwrap().0.unwrap(), "+1");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_of_the_closure_and_a_missing_chroot_are_not_retried() {
+async fn an_error_of_the_closure_is_not_retried() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
-    let policy = RetryPolicy::default();
-    let missing_chroot = client.chroot("/apps/missing").unwrap();
     let mut calls = 0;
 
-    // The closure's own error is final, although a second call would succeed.
-    let failed = transact(&client, policy, async |_: &mut Transaction| {
+    // The closure's own error is final, even if it looks temporary and a second call would succeed.
+    let failed = transact(&client, RetryPolicy::default(), async |_: &mut Transaction| {
         calls += 1;
         if calls == 1 { Err(Error::SessionChanged) } else { Ok(()) }
     });
-    let read = transact(&missing_chroot, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
-    let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
 
     assert_eq!(failed.await, Err(Error::SessionChanged));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_chroot_is_not_retried() {
+    let (_cluster, client, _) = cluster_and_two_clients().await;
+    let policy = RetryPolicy::default();
+    let missing_chroot = client.chroot("/apps/missing").unwrap();
+
+    let read = transact(&missing_chroot, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
+    // `set` normally creates a missing node, but `/` is the chroot itself.
+    let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
+
     // The timeouts only turn endless retries into a test failure.
     assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));
     assert!(matches!(timeout(MINUTE, value.set(&"a".into())).await, Ok(Err(Error::NoChroot(_)))));

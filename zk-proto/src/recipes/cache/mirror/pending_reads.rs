@@ -1,16 +1,17 @@
 //! Tracks the reads of a cache from when they are queued until they are answered.
 //!
-//! There is at most one entry for each path and [`ReadKind`]. If the node changes while its read is
-//! in flight, the read is sent once more after the reply, however many events have arrived.
+//! There is at most one entry for each path and [`ReadKind`]. Scheduling a read that is in flight
+//! marks it as outdated. It is then resent once after its reply, however many events arrive.
 //!
-//! Two things can wait for a read, which then *blocks* them:
+//! A read can *block* two things:
 //!
 //! * A resync, which rereads the tree after events may have been missed.
-//! * The removal of a deleted node. It waits for earlier [`Additions`], the reads that may add a
-//!   node, so that callers do not lose a node before they see its replacement.
+//! * The removal of a deleted node. If `/new` replaces `/old`, callers must not see a cache with
+//!   neither. So the removal waits for earlier [`Additions`], the reads that may add a node.
 //!
-//! A read passes through `queue_*`, `take_next` when it is sent, and `take_sent` at its reply. It
-//! ends with `requeue` or `remove_if_done`.
+//! A read passes through `queue_*`, `take_next` when it is sent, and `take_sent` at its reply. Once
+//! the reply is applied, `end_addition` and `stop_blocking_resync` release what it blocks. It ends
+//! with `requeue` or `remove_if_done`.
 
 use std::{fmt, sync::Arc};
 
@@ -47,7 +48,7 @@ pub(super) struct SentRead {
     pub(super) resync_id: u32,
     /// Whether the node may have changed since, so that the read has to be repeated.
     pub(super) is_outdated: bool,
-    /// Whether the current resync waits for the reads that follow from its reply.
+    /// Whether its follow-up reads block the resync, even if this read does not.
     pub(super) blocks_resync: bool,
     /// Whether removals wait for it, and for the reads that follow from its reply.
     pub(super) blocks_removal: bool,
@@ -109,8 +110,8 @@ impl PendingReads {
         if may_add_node {
             self.additions.insert(&mut entry.addition);
         }
-        // Deletions are queued children first: `/a/b`, then `/a`. If both are recreated, `/a` must
-        // be read first. So a new event moves a queued deletion to the end of the queue.
+        // A parent must be read before its child, but deletions have queued `/a/b` before `/a`. If
+        // both are recreated, the event for `/a` comes first, so requeue them in event order.
         if was_deleted {
             self.table.move_to_back(index);
         }
@@ -134,6 +135,7 @@ impl PendingReads {
         if cause.blocks_resync && cause.resync_id == self.resync_id {
             entry.block_resync(&mut self.resync_blockers);
         }
+        // Every follow-up is an addition. A removal that is already waiting for `cause` awaits it.
         if cause.blocks_removal {
             self.additions.insert_awaited(&mut entry.addition);
         } else {
@@ -146,13 +148,14 @@ impl PendingReads {
         }
     }
 
+    /// Keeps the cache stale until all additions are read, for removals that cannot wait longer.
     pub(super) fn block_resync_on_additions(&mut self) {
         for entry in self.table.entries().filter(|entry| entry.addition != Registration::NotAnAddition) {
             entry.block_resync(&mut self.resync_blockers);
         }
     }
 
-    /// Lets later removals wait for a read that must be resent.
+    /// Counts an outdated read as a new addition after `end_addition`, as it will be resent.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
@@ -169,8 +172,8 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. With `force_request`, it asks the server even about a node that
-    /// an event has reported as deleted.
+    /// Takes the next read to send. `force_request` asks the server even about a deleted node, so
+    /// that the other events of the deleting transaction arrive before the node is removed.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
@@ -218,11 +221,12 @@ impl PendingReads {
 
     /// Returns whether the resync has yet to read `path` or its parent.
     ///
-    /// A read for a watch event does not block the resync, which might otherwise never end. But it
-    /// can do the resync's work. Suppose that it lists `/a` first. The resync then finds that list
-    /// up to date and skips it, so it must wait for the child reads that the list has triggered.
-    /// Likewise, if it stores `/a/b` before the resync lists `/a`, the resync does not see `/a/b`
-    /// as new, and must wait for the reads below it.
+    /// A read for a watch event does not block the resync, or steady changes would keep the resync
+    /// from ending. But its follow-up reads must, if the resync would skip them:
+    ///
+    /// * The read lists `/a` first. The resync finds that list up to date, and reads no children.
+    /// * The read stores `/a/b` before the resync lists `/a`. The resync does not see `/a/b` as
+    ///   new, and reads nothing below it.
     fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }

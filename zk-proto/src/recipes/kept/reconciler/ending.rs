@@ -5,7 +5,8 @@
 //!
 //! * If the node may exist, it deletes the node.
 //! * If a sequential create has no reply yet, it first has to learn the node's number.
-//! * If there is no node, it only guards against a lost create that a stalled server applies late.
+//! * If there is no node, a stalled server may still apply a create that got no reply. A background
+//!   sweep deletes the node if it appears.
 
 use super::{Effect, Phase, Reconciler, StepKind};
 use crate::{
@@ -23,14 +24,15 @@ impl Reconciler {
         if self.may_exist_at_unknown_path && !self.spec.is_protected {
             self.wait_for_sequence_number().await;
         }
-        if self.was_ephemeral_create_refused() {
-            // There is no node. Skip the delete, which a read-only server would refuse too.
+        if self.is_refused_without_node() {
+            // There is no node. Skip the delete, which a read-only server would refuse too. The
+            // sweep does nothing unless an earlier create got no reply.
             if let Some(session) = self.session {
                 self.delete_if_created_late(session);
             }
             return Ok(());
         }
-        // The phase owns the task's pending requests. Replacing it cancels the unsent ones.
+        // Drop the running step, which cancels its unsent requests. Any idle phase would do.
         self.phase = Phase::NoSession;
         let session = match self.session {
             Some(session) => session,
@@ -42,26 +44,23 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Returns whether the server has refused the create, and no earlier request of this session
-    /// has seen the node or may have written it.
-    fn was_ephemeral_create_refused(&self) -> bool {
+    /// Returns whether the last step was refused, and no step of this session has seen the node or
+    /// may have written it. That rules out only an ephemeral node: others outlive their session.
+    fn is_refused_without_node(&self) -> bool {
         self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node
     }
 
-    /// Waits for the running create of a sequential node, to learn the node's full path. Searching
-    /// by name prefix instead could find another node that this client keeps.
+    /// Waits for the running step, if any. While the path is unknown, that is a create or a search
+    /// for its node. Deleting by prefix is a last resort: it could match another kept node.
     async fn wait_for_sequence_number(&mut self) {
-        if let Phase::Stepping(create) = &mut self.phase {
-            match create.await.effect {
-                Effect::SequentialCreated { path, .. } => self.path = Some(path.into()),
-                // If the search after a lost reply has failed, it stays unknown whether the node
-                // was created.
-                Effect::Failed { step, .. } => {
-                    let has_search_failed = step == StepKind::FindSequential;
-                    self.may_exist_at_unknown_path = has_search_failed;
-                }
-                Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
-            }
+        let Phase::Stepping(step) = &mut self.phase else { return };
+        match step.await.effect {
+            Effect::SequentialCreated { path, .. } => self.path = Some(path.into()),
+            // The create's reply was lost, and the search has failed too.
+            Effect::Failed { step: StepKind::FindSequential, .. } => self.may_exist_at_unknown_path = true,
+            // The create has definitely failed.
+            Effect::Failed { .. } => self.may_exist_at_unknown_path = false,
+            Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }
     }
 
@@ -79,6 +78,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
+        // No node is kept any more, so the sweep spares none.
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -64,6 +64,7 @@ impl WorkQueue {
                 // Hold the claim like a lock, for as long as its node exists.
                 let holder_limit = None;
                 let guard = LockGuard::for_node(claim_node, holder_limit);
+                // The worker's recent deliveries, to notice an item that keeps returning.
                 let offers = self.worker.offers.clone();
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }

@@ -24,7 +24,7 @@ use crate::sim::{Oracle, Violation};
 const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", FIXED_PREFIX_LOCK];
 
 /// The lock whose contenders all use the same `node_prefix`. Its node names have no unique id, so
-/// the checks that identify a node by its name skip this lock.
+/// this lock skips the check of the queue order, and all deletions by an operator.
 const FIXED_PREFIX_LOCK: &str = "/locks/named";
 
 /// The node that each lock guards.
@@ -33,7 +33,8 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
 const MAX_TASKS: usize = 3;
-/// A plain wait is five times as likely as each of a try, a timeout and a cancellation.
+/// A plain wait is five times as likely as each of a try, a timeout and a cancellation. No attempt
+/// plans the deletion of a node during its wait (*interference*).
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 /// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
@@ -46,11 +47,13 @@ workload! {
     counters: [
         "acquired",
         "acquired after waiting",
-        // `try_acquire` succeeded or failed, the call timed out, or it was cancelled.
+        // `try_acquire` succeeded, or failed.
         "tried and taken",
         "tried in vain",
+        // The call timed out, or was cancelled.
         "not had in time",
         "given up",
+        // With `stay_in_session`, the call failed because its session had ended.
         "stayed in its session",
         "released",
         "dropped",
@@ -104,7 +107,7 @@ impl Worker<Locks> {
         };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
-        // More than a few polls indicate that the call had to wait for another holder.
+        // Many polls suggest a wait for another holder. This estimate affects only the counter.
         self.count_if(matches!(attempt, Attempt::Wait) && polls > 4, "acquired after waiting");
         if path != FIXED_PREFIX_LOCK {
             let blocker = self.oracle(|oracle| sibling_always_ahead_of(oracle, guard.path()));
@@ -219,6 +222,7 @@ fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     // lock's parent node is recreated, so a resent create can produce the same name again.
     let deletion = last_change(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
     let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
+    // A sibling that was created before `own`, and still exists at `end`, existed throughout.
     let is_always_ahead = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
     let earlier = changes.iter().take_while(|change| change.zxid < created);
     let mut siblings = earlier.filter(|change| path::parent(&change.path) == path::parent(own));

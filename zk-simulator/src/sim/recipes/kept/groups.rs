@@ -34,7 +34,7 @@ const GROUPS: [(&str, GroupLayout); 3] = [
 
 const COMMON_ID: &str = "common";
 
-/// `release` sometimes cancels a `leave` after a random number of polls, to interrupt it midway.
+/// How members leave. Some calls of `leave` are cancelled midway, after a random number of polls.
 const LEAVE: ReleaseSpec = ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "left" };
 
 workload! {
@@ -43,7 +43,9 @@ workload! {
     name: "groups",
     script: Memberships::default(),
     counters: [
+        // A member found its path taken by another session's node.
         "conflict",
+        // An operator deleted a member's node.
         "disturbed",
         "dropped",
         "event: Joined",
@@ -62,6 +64,7 @@ workload! {
 }
 
 struct ActiveMember {
+    /// Makes this member's payloads differ from all others.
     unique_number: u64,
     group_index: usize,
     membership: Membership,
@@ -70,6 +73,7 @@ struct ActiveMember {
 
 /// A client that follows the members of a group.
 struct Observer {
+    /// Identifies the observer in violation reports.
     unique_number: u64,
     group_index: usize,
     members: Members,
@@ -233,6 +237,7 @@ impl Worker<Memberships> {
                 self.require(is_in_order, || format!("out of turn: {event:?}"));
             }
         };
+        // Listen until the run reaches `Leaving`, or the events end.
         cancel_on(self.reached(Phase::Leaving), listening).await;
         self.wait_for_shutdown().await;
     }
@@ -274,12 +279,14 @@ impl Worker<Memberships> {
         // `number()` identifies the process. All tasks of a process share one `Group`.
         let has_joined_with_id =
             active_members.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
+        // Only in Curator's layout is the id the node's whole name.
         let needs_unique_ids = GROUPS[group_index].1 == GroupLayout::Curator;
         let payload = format!("first of {unique_number}");
         let membership = match group.join(&id, &payload) {
             Ok(membership) => membership,
-            // The `Group` itself refuses an id that one of its memberships has. This is possible
-            // even without `has_joined_with_id`: a member is unregistered here before it leaves.
+            // The `Group` refuses an id that one of its memberships has. That includes a member
+            // that is still leaving, which `prepare_to_leave` has removed from `active_members`. So
+            // `has_joined_with_id` may be false.
             Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
                 self.count("refused to join twice");
                 return None;
@@ -293,7 +300,8 @@ impl Worker<Memberships> {
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
         if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
-            let is_shown = self.count_if(observer.members.snapshot().by_id(&id).next().is_some(), "shown at once");
+            let is_shown = observer.members.snapshot().by_id(&id).next().is_some();
+            self.count_if(is_shown, "shown at once");
             // A client that has ended knows of no members.
             self.require(is_shown || self.has_client_ended(), || {
                 format!("{id} is not shown: {:?}", membership.state())
@@ -315,13 +323,13 @@ impl Worker<Memberships> {
                     self.count("payload set");
                 }
                 2 => {
-                    let path = |other: &ActiveMember| {
+                    let deletable_path = |other: &ActiveMember| {
                         let state = other.membership.state();
                         // Spare `COMMON_ID`: the ledger records an operator's deletions by path,
                         // and in Curator's layout several members share that path.
                         if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };
-                    if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, path) {
+                    if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, deletable_path) {
                         self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }

@@ -1,6 +1,11 @@
 //! Conformance scenarios for [`BulkWrites`], which batches writes into transactions of up to 1,000
 //! operations.
 //!
+//! One transaction is in flight at a time. If one of its operations fails, the client resends each
+//! operation in a `multi` of its own, all pipelined, so that each gets its own result.
+//!
+//! The last scenario checks that the metric `ephemeral_bytes` covers both bulk and single writes.
+//!
 //! `test_server_and_client` starts an in-memory server, which can count, delay and throttle
 //! requests.
 
@@ -19,6 +24,9 @@ use crate::{
     TestServer,
     conformance::{TestContext, with_timeout},
 };
+
+/// A version that no node in these scenarios reaches.
+const WRONG_VERSION: i32 = 7;
 
 /// Performs all operations, and returns their paths with the results.
 async fn write_all(client: &Client, ops: Vec<Op<'static>>) -> Vec<(String, Result<OpResult, Error>)> {
@@ -70,7 +78,7 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
         Op::create("/missing/b", b""),
         Op::create("/large", &too_large[..]),
         Op::create("no path", b""),
-        Op::set_data("/a", b"3", 7),
+        Op::set_data("/a", b"3", WRONG_VERSION),
         Op::create("/a/b", b""),
         Op::delete("/a", None),
     ];
@@ -117,8 +125,8 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
-    // Only the first transaction times out, because the loop below ends the delay. Its late reply
-    // holds up the second transaction for just a quarter of the limit.
+    // The first transaction times out at 500 ms. The loop below then ends the delay, and the second
+    // transaction is sent. Its reply follows the first one at 625 ms, well within its own limit.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -134,7 +142,8 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     assert!(results[1_000..].iter().all(Result::is_ok));
 }
 
-/// Transactions stay small enough for the server's log, also when ACLs or a chroot enlarge them.
+/// A transaction takes at most 512 KiB in the server's log. In each case, ACLs or a chroot add at
+/// least 4 kB to a create, so the 200 creates must be split.
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     // The server expands `creator_all` to one ACL entry for each of these 30 long identities.
@@ -161,7 +170,7 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
         let written = write_all(&client, (0..200).map(create).collect()).await;
 
         assert!(written.iter().all(|(_, result)| result.is_ok()), "{kind}");
-        // The largest transaction is still a real batch, but within the client's limit of 512 KiB.
+        // This is the peak of all cases so far. The lower bound shows that writes are batched.
         let bytes = server.peaks().transaction_bytes;
         assert!((100_000..=512 * 1024).contains(&bytes), "{kind}: {bytes} bytes");
     }
@@ -176,6 +185,7 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
 
     let written = write_all(&client, (0..2_000).map(|number| Op::create(format!("/{number}"), b"")).collect()).await;
 
+    // The client cannot know whether the lost transaction was applied, so it does not resend it.
     let (first, rest) = written.split_at(1_000);
     assert!(first.iter().all(|(_, result)| *result == Err(Error::Lost)));
     assert!(rest.iter().all(|(_, result)| result.is_ok()));
@@ -187,14 +197,19 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // Each of the next two batches contains an invalid path. That makes the client send each write
-    // in its own multi, so that the server can throttle single writes.
+    // Each of the next two batches contains an invalid path, so its transaction fails before it is
+    // sent. The client falls back to one `multi` per write, and each `throttle_request` then
+    // affects a single write.
     assert_retry_undoes_no_later_write(&server, &client).await;
     assert_child_is_retried_after_throttled_parent(&server, &client).await;
 }
 
-/// The first two writes are throttled. Only the one to `/c` may be retried.
+/// The three valid writes are in flight together. The server throttles the first two, and sets `/a`
+/// to "last". Retrying "first" would now overwrite that, so only the write to `/c` is retried.
+///
+/// `/a` must exist.
 async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client) {
+    // These affect only `multi` requests, and so not the create of `/c`.
     server.throttle_request(OpCode::Multi);
     server.throttle_request(OpCode::Multi);
 
@@ -207,6 +222,8 @@ async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
 }
 
+/// The create of `/d` is throttled, so that of `/d/e`, which is already in flight, gets `NoNode`.
+/// The client must retry both, in their order.
 async fn assert_child_is_retried_after_throttled_parent(server: &TestServer, client: &Client) {
     server.throttle_request(OpCode::Multi);
     let written = write_all(client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
@@ -233,12 +250,12 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
     assert_eq!(bytes_in_metric(), bytes_on_server());
 
-    // Every way of deleting an ephemeral node lowers the metric. The failed delete of `/3-`, and
-    // the delete of the persistent node `/2-`, do not.
+    // `/0-`, `/3-` and `/6-` are ephemeral, and `/2-` is persistent. Only the successful deletes of
+    // ephemeral nodes lower the metric, whichever way they are sent.
     let before = bytes_in_metric();
     client.delete(&single).await.unwrap();
     root.delete("/app/0-").await.unwrap();
-    client.delete("/3-").version(7).await.unwrap_err();
+    client.delete("/3-").version(WRONG_VERSION).await.unwrap_err();
     write_all(&client, vec![Op::delete("/6-", None), Op::delete("/2-", None)]).await;
     assert!(
         bytes_in_metric() == bytes_on_server() && bytes_in_metric() < before,
@@ -249,6 +266,7 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
 
     let session = client.session();
     server.expire_sessions();
+    // Send requests until the client notices the expiry.
     while client.session() == session {
         _ = with_timeout(client.exists("/")).await;
     }
