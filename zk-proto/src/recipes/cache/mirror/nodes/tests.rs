@@ -1,0 +1,41 @@
+//! Unit tests of `recipes::cache::mirror::nodes`.
+
+use super::*;
+
+fn nodes(paths: &[&str]) -> Nodes {
+    let node = Arc::new(CachedNode { data: Bytes::new(), stat: Stat::default() });
+    let stored = || StoredNode::new(node.clone(), true);
+    Nodes { nodes: paths.iter().map(|path| ((*path).into(), stored())).collect(), recent_parent: None }
+}
+
+fn paths<'a>(paths: impl Iterator<Item = &'a Arc<str>>) -> Vec<&'a str> {
+    paths.map(|path| &**path).collect()
+}
+
+#[test]
+fn children_skips_deeper_descendants() {
+    let nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a/b0", "/a/d", "/a/d/e/f", "/a0"]);
+    for (path, expected) in [
+        ("/", &["/a", "/a-b", "/a0"][..]),
+        ("/a", &["/a/b", "/a/b0", "/a/d"]),
+        ("/a/b", &["/a/b/c"]),
+        ("/a-b", &[]),
+        ("/missing", &[]),
+    ] {
+        assert_eq!(paths(nodes.children(path)), expected, "{path}");
+    }
+}
+
+#[test]
+fn remove_tree_removes_the_deepest_nodes_first_and_keeps_siblings() {
+    let mut nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a0"]);
+    // Caches `/a` in `recent_parent`, which the removal must clear.
+    assert!(nodes.has_parent("/a/x"));
+
+    let removed = nodes.remove_tree("/a");
+
+    assert_eq!(paths(removed.iter().map(|(path, _)| path)), ["/a/b/c", "/a/b", "/a"]);
+    assert_eq!(paths(nodes.iter().map(|(path, _)| path)), ["/", "/a-b", "/a0"]);
+    assert!(!nodes.has_parent("/a/x") && nodes.has_parent("/x"));
+    assert!(nodes.remove_tree("/a").is_empty());
+}

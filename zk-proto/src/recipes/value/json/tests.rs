@@ -1,0 +1,51 @@
+//! Unit tests of `recipes::value::json`.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::*;
+
+#[derive(Debug, Deserialize, PartialEq, Serialize)]
+struct Login {
+    user: String,
+    password: String,
+}
+
+fn login() -> Login {
+    Login { user: "bob".into(), password: "4711".into() }
+}
+
+#[test]
+fn a_value_survives_a_round_trip() {
+    let codec = Json::new();
+    let data = ValueCodec::write(&codec, &login());
+    assert_eq!(data, r#"{"user":"bob","password":"4711"}"#);
+    assert_eq!(ValueCodec::read(&codec, &data), Ok(login()));
+}
+
+#[test]
+fn each_field_is_a_setting_of_a_release() {
+    let codec = Json::new();
+    let settings = ReleaseCodec::write(&codec, &login());
+    assert_eq!(settings, Settings::from([("password".into(), "\"4711\"".into()), ("user".into(), "\"bob\"".into())]));
+    assert_eq!(ReleaseCodec::read(&codec, &settings), Ok(login()));
+    // A number has no fields.
+    assert!(ReleaseCodec::try_write(&Json::new(), &7).is_err());
+}
+
+#[test]
+fn errors_do_not_contain_the_invalid_value() {
+    for (data, expected) in [
+        ("{", "EOF while parsing an object at line 1 column 1"),
+        (r#"{"user":"bob"}"#, "missing field `password`"),
+        (r#"{"user":"bob","password":4711}"#, "invalid type: integer, expected a string at line 1"),
+        (r#""swordfish, expected 4711""#, "invalid type: string, expected struct Login"),
+    ] {
+        let error = ValueCodec::read(&Json::<Login>::new(), &data.into()).unwrap_err().to_string();
+        assert!(error.contains(expected) && !error.contains("4711"), "{error}");
+    }
+    // A JSON key cannot be a list.
+    let keys = BTreeMap::from([(vec![1], 2)]);
+    assert!(ValueCodec::try_write(&Json::new(), &keys).is_err());
+}
