@@ -51,7 +51,7 @@ impl FaultSchedule {
         self.periods.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends the present faults, and lets no more begin.
+    /// Lets no more faults begin. Also ends the current ones, by interrupting their sleep.
     pub(crate) fn end(&self) {
         *self.has_ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.end_signal.notify_all();
@@ -88,26 +88,35 @@ impl FaultSchedule {
         outcome
     }
 
+    /// Injects server faults, with quiet gaps of 1 to 5 s, until the schedule ends.
     pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
         while self.sleep_unless_ended(rng.millis(1_000, 5_000)) {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record_period(fault, "servers", || {
-                let outcome = inject_server_fault(testbed, fault, &mut rng, |span| _ = self.sleep_unless_ended(span));
-                // A failed injection does not end the run, but it may have left servers stopped or
-                // paused. Undo that, and then continue as after a successful one.
-                if outcome.is_err() {
-                    testbed.restore_servers(ELECTION_TIMEOUT)?;
-                }
-                // The period lasts until there is a quorum again. This call waits for one, and
-                // restarts any server that has exited by itself meanwhile.
+                self.run_server_fault(testbed, fault, &mut rng)?;
+                // The fault is over, but an election may still be under way. The period includes
+                // it, because this call waits until all servers run and have a leader.
                 testbed.restore_servers(ELECTION_TIMEOUT)
             })?;
         }
         Ok(())
     }
 
+    /// Injects a server fault, and returns when it is over.
+    ///
+    /// The injection can fail halfway, for example when it resumes a server that has exited by
+    /// itself. That is no bug in the client, so the run continues if the servers can be restored.
+    fn run_server_fault(&self, testbed: &Testbed, fault: Fault, rng: &mut Rng) -> io::Result<()> {
+        let sleep = |span| _ = self.sleep_unless_ended(span);
+        inject_server_fault(testbed, fault, rng, sleep).or_else(|_| testbed.restore_servers(ELECTION_TIMEOUT))
+    }
+
+    /// Injects client faults, with quiet gaps of 0.5 to 3 s, until the schedule ends.
+    ///
+    /// An error means that the harness has lost control of a client process or its proxies. It has
+    /// no way to repair that, so the run ends.
     pub(crate) fn cause_client_faults(
         &self,
         testbed: &Testbed,
@@ -147,6 +156,7 @@ fn every_fault_comes_before_one_comes_again() {
     let mut rng = Rng::new(7);
     for _ in 0..3 {
         let mut drawn = Fault::CLIENT_FAULTS.map(|_| draw(&mut deck, &Fault::CLIENT_FAULTS, &mut rng));
+        // `CLIENT_FAULTS` is sorted too.
         drawn.sort();
         assert_eq!(drawn, Fault::CLIENT_FAULTS);
     }

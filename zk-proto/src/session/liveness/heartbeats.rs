@@ -1,4 +1,4 @@
-//! Decides when to send a heartbeat, and when a `sync`.
+//! Decides when to send a heartbeat (a `ping` request), and when a `sync`.
 //!
 //! Heartbeats keep an idle session alive. But only the leader expires sessions, and a follower that
 //! is cut off from it still answers reads and heartbeats for `syncLimit` ticks. So a client with
@@ -11,17 +11,18 @@ use crate::Instant;
 /// Guards count as lost a *margin* before the session can expire: by default 3 s of a 12 s timeout.
 ///
 /// A follower may answer a heartbeat, and fail before it reports that to the leader. The leader
-/// then counts the timeout from the previous heartbeat. The margin must cover this gap, so
-/// heartbeats are 3 s apart. The Java client's 4 s would be too long.
+/// then counts the timeout from the previous heartbeat. So heartbeats must be at most one margin
+/// apart, which is a quarter of the timeout. The Java client's third would be too long.
 pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
-/// If a follower is cut off, the client can be sure only that its last answered `sync` reached the
-/// leader. The margin allows one `sync` interval from then until the cut, and a second one in which
-/// the follower keeps answering, until the next `sync` blocks it.
+/// The client can be sure only that its last answered `sync` reached the leader. The follower may
+/// be cut off up to one `sync` interval later. It may then keep answering for up to one more, until
+/// the next `sync` blocks it. The margin must cover both intervals, so `sync`s are twice as
+/// frequent as heartbeats.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {
-    /// Returns `None` while disconnected, or while a heartbeat already waits to be sent.
+    /// Returns `None` without a connection (`contact`), or if a heartbeat already waits to be sent.
     #[inline]
     pub(crate) fn ping_at(&self) -> Option<Instant> {
         self.contact()
@@ -35,9 +36,8 @@ impl Liveness {
         if self.skips_syncs {
             return None;
         }
-        // `contact` describes the current connection. Its `proof` says which replies confirm that
-        // the session is alive.
         let contact = self.contact()?;
+        // `proof` says which replies on this connection confirm that the session is alive.
         let is_needed = match contact.proof {
             ProofRule::Replies => self.has_guards,
             // The last `sync` was throttled. No reply counts until a `sync` or a write succeeds.

@@ -6,8 +6,9 @@
 //! its guards a *margin* before the session can expire. The default margin is 3 s, so guards are
 //! valid for 9 s after the last confirmed message.
 //!
-//! Only the leader expires sessions, and a follower that is cut off from it keeps answering pings
-//! and reads. So a holder also sends a *periodic `sync`*, which such a follower cannot complete.
+//! An idle client pings every 3 s. But only the leader expires sessions, and a follower that is cut
+//! off from it keeps answering pings and reads. So a holder also sends a *periodic `sync`*. Such a
+//! follower cannot answer that, nor any later request, because replies keep their order.
 
 use super::*;
 
@@ -52,11 +53,14 @@ fn the_proof_rule_decides_which_replies_confirm_the_session() {
         Case { before: Replies, message: Read, error: NoNode, confirms: true, after: Replies },
         Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
         Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
-        // A caller's `sync` is an ordinary request: the session does not rely on it as a check.
+        // An overloaded server throttles (refuses) a `sync` without asking its leader. If a caller
+        // sent the `sync`, that is an error like any other.
         Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
-        // It does rely on the periodic `sync`. An overloaded server throttles that without asking
-        // its leader, so the check has failed, and the rule changes. This one reply still counts: a
-        // server can be cut off unnoticed between two checks anyway, and the margin covers that.
+        // But the periodic `sync` is there to check that the server has a leader. If it is
+        // throttled, that check is missing, so the rule changes.
+        //
+        // This last reply still confirms the session: the margin allows the client to trust a
+        // server from one periodic `sync` until the next.
         Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
         // Later replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
@@ -68,8 +72,9 @@ fn the_proof_rule_decides_which_replies_confirm_the_session() {
         Case { before: PingsAndWrites, message: Read, error: Ok, confirms: false, after: PingsAndWrites },
         Case { before: PingsAndWrites, message: Ping, error: Ok, confirms: true, after: PingsAndWrites },
         Case { before: PingsAndWrites, message: Write, error: Ok, confirms: true, after: PingsAndWrites },
-        // A read-only server can confirm only a session that is local to it.
+        // A read-only server has no leader, so it cannot confirm an ordinary session.
         Case { before: ReadOnly, message: Ping, error: Ok, confirms: false, after: ReadOnly },
+        // A local session exists only on that server, so it needs no leader.
         Case { before: Local, message: Read, error: Ok, confirms: true, after: Local },
     ];
     for row @ Case { before, message, error, confirms, after } in table {
@@ -103,12 +108,14 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
         // (2 s), plus twice the duration of its last connect.
         Case { has_guards: true, margin: None, connect_duration: 0, leave_at: 9_000 - 2_000 },
         Case { has_guards: true, margin: None, connect_duration: 600, leave_at: 9_000 - 2_000 - 2 * 600 },
-        // With a slow connect or a large margin, that rule would leave the server too little time
-        // to answer the ping that is sent at 3 s. So a holder tolerates at least 4 s of silence.
+        // With a slow connect or a large margin, that rule would give the server no time to answer
+        // the ping sent at 3 s. So a holder always tolerates 4 s of silence, a third of the
+        // timeout.
         Case { has_guards: true, margin: None, connect_duration: 3_000, leave_at: 1_500 + 4_000 },
         Case { has_guards: true, margin: Some(5_000), connect_duration: 600, leave_at: 300 + 4_000 },
-        // A larger margin ends the validity earlier, so even a client without guards leaves
-        // earlier. This margin is capped at half the timeout (6 s), which is 3 s above the default.
+        // The limit of 8 s shrinks by as much as the margin exceeds its default, so that it stays
+        // within the validity. That applies to every client. This margin is capped at half the
+        // timeout (6 s), which is 3 s above the default.
         Case { has_guards: false, margin: Some(11_000), connect_duration: 0, leave_at: 8_000 - 3_000 },
     ];
     for row @ Case { has_guards, margin, connect_duration, leave_at } in table {
@@ -118,9 +125,6 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
     }
 }
 
-/// Periodic `sync`s are 1.5 s apart, because the 3 s margin has to cover two intervals. A follower
-/// may be cut off up to one interval after the last `sync`. It may then keep answering for up to
-/// one more, until the next `sync` blocks it.
 #[test]
 fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     #[derive(Clone, Copy, Debug)]
@@ -132,6 +136,8 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     let table = [
         // A client without guards does not need the check.
         Case { proof: ProofRule::Replies, has_guards: false, sync_at: None },
+        // The 3 s margin has to cover two intervals, so each is 1.5 s. A follower may be cut off up
+        // to one interval after the last `sync`, and may then keep answering for up to one more.
         Case { proof: ProofRule::Replies, has_guards: true, sync_at: Some(1_500) },
         // After throttling, any client needs a successful `sync` to make replies count again.
         Case { proof: ProofRule::Throttled, has_guards: false, sync_at: Some(1_500) },

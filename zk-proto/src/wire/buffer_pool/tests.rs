@@ -26,9 +26,9 @@ fn receive(buffer_pool: &mut BufferPool, input: &mut BytesMut) -> (Bytes, usize)
     let mut rest = &stream[..];
     let mut moved_bytes = 0;
     loop {
-        let place = input.as_ptr();
+        let address = input.as_ptr();
         buffer_pool.reserve_frame(input, LIMIT_BYTES).unwrap();
-        if input.as_ptr() != place {
+        if input.as_ptr() != address {
             moved_bytes += input.len();
         }
         let (piece, after) = rest.split_at(rest.len().min(100_000));
@@ -77,31 +77,32 @@ fn memory_is_used_again_when_frames_are_of_several_sizes() {
     let stream: Vec<u8> =
         sizes.flat_map(|size: u32| size.to_be_bytes().into_iter().chain((0..size).map(|_| 7))).collect();
     let mut rest = &stream[..];
-    let mut places = Vec::new();
+    let mut addresses = Vec::new();
     // Keeps each frame alive until the next arrives, like a caller that still uses its reply.
     let mut held = None;
-    while places.len() < 40 {
+    while addresses.len() < 40 {
         // Fill the spare capacity, as a socket read does. Take at least 64 bytes, to advance.
         let room = input.capacity() - input.len();
         let (piece, after) = rest.split_at(rest.len().min(room.max(64)));
         input.extend_from_slice(piece);
         rest = after;
         while let Some(frame) = buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap() {
-            places.push(frame.as_ptr());
+            addresses.push(frame.as_ptr());
             held = Some(frame);
         }
         buffer_pool.reserve_frame(&mut input, LIMIT_BYTES).unwrap();
     }
     drop(held);
-    places.sort();
-    places.dedup();
+    addresses.sort();
+    addresses.dedup();
 
-    // Three buffers can be in use at once: for `held`, for the new frame, and for `input`. The
-    // limit of four allows one more, because a free buffer may be too small for the next frame. One
-    // buffer is lent, so the pool has at most three. Check the pool too, because the allocator
-    // might repeat addresses even without it.
-    assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
-    assert!(places.len() <= 4, "{} places for 40 frames", places.len());
+    // Three buffers can be in use at once: for `held`, for the new frame, and for `input`. Allow a
+    // fourth, because a free buffer may be too small for the next frame.
+    let max_buffers = 4;
+    assert!(addresses.len() <= max_buffers, "{} places for 40 frames", addresses.len());
+    // The allocator might repeat addresses by itself, so check that the pool really keeps buffers.
+    // It cannot have all of them, because one is lent.
+    assert!((1..max_buffers).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
 }
 
 #[test]
@@ -117,7 +118,8 @@ fn the_memory_of_a_much_larger_frame_is_not_used_again() {
         input.capacity()
     });
 
-    // The first buffer is more than twice as large as these frames, so it is not lent again.
+    // The pool skips a buffer of more than twice the needed size, because a frame would keep all of
+    // that memory alive.
     assert_eq!(capacities, [4 + FRAME_BYTES; 4]);
 }
 
@@ -135,8 +137,8 @@ fn frames_of_one_size_are_read_into_their_final_place() {
         })
         .collect();
 
-    // The first frame outgrows the caller's own buffer. For each later one, the pool has lent a
-    // buffer of the right size in advance.
+    // The first frame outgrows the caller's own buffer, and moves to one from the pool. For each
+    // later frame, the pool has lent a buffer of the right size in advance.
     assert!(moved[0] > 0);
     assert_eq!(moved[1..], [0; 9]);
 }
@@ -151,8 +153,8 @@ fn a_buffer_that_its_owner_has_replaced_is_not_kept() {
         input = BytesMut::with_capacity(100);
     }
 
-    // The pool takes back only what it has lent, so the caller's ten buffers do not pile up in it.
-    // It may keep the buffer of the last frame.
+    // Each frame outgrows the caller's 100 bytes, and moves to a buffer from the pool. Only that
+    // one returns to the pool: the caller's ten buffers must not pile up in it.
     assert!(buffer_pool.buffers.len() <= 1, "{} kept", buffer_pool.buffers.len());
 }
 
@@ -182,6 +184,8 @@ fn the_first_small_frame_after_clear_releases_the_large_input_buffer() {
 fn the_pool_is_bounded_and_clear_empties_it() {
     let mut buffer_pool = BufferPool::default();
     let mut input = BytesMut::new();
+    // The frames stay alive, so each needs its own buffer. That is 30 MB, far above the pool's
+    // limit.
     let frames: Vec<Bytes> = (0..100).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
     assert_eq!(frames.len(), 100);
     assert!(buffer_pool.buffers.len() <= MAX_POOL_BYTES / FRAME_BYTES);

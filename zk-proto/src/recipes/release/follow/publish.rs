@@ -1,5 +1,8 @@
-//! Shows subscribers the result of reading a release. If it is unusable, they keep the previous
-//! one, and see the reason in `rejected`. The *pointer* is the node that names the current release.
+//! Updates the subscribers' view after the background task ([`Follower`]) has read a release.
+//!
+//! A *release* is a version of a configuration, and the *pointer* is the node that names the
+//! current one. If that release is unusable, the view keeps the previous one, and has the reason in
+//! its field `rejected`.
 
 use std::sync::Arc;
 
@@ -33,16 +36,12 @@ impl<C: ReleaseCodec> Follower<C> {
         self.publisher.update(|published| {
             // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
-            match change {
-                // This says nothing about the current release, which the task reads next.
-                ViewChange::Superseded => return true,
-                // If the first read gets `NoAuth`, `ready` must fail with `read_error`, so the view
-                // stays uninitialized. A later skipped read must not change that.
-                _ if is_forbidden || matches!(change, ViewChange::Keep) => {}
-                // `ready` succeeds from now on, even if the release was rejected. But a pointer
-                // that has not been read yet also gives `Clear`, which must not count.
-                _ => published.is_initialized |= pointer.is_initialized(),
+            if matches!(change, ViewChange::Superseded) {
+                // The task reads the new release next. Until then, only `is_stale` may have
+                // changed.
+                return true;
             }
+            published.is_initialized |= change.initializes_view(pointer, is_forbidden);
             change.apply(published);
             published.observed.revision = pointer.revision();
             if is_forbidden {
@@ -68,7 +67,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
             },
-            // These differ only in whether the task retries.
+            // The task retries a damaged release, but subscribers see no difference.
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::Superseded,
@@ -92,6 +91,20 @@ enum ViewChange<T> {
 }
 
 impl<T> ViewChange<T> {
+    /// Returns whether `FollowedRelease::ready`, which waits for the first result, may now succeed.
+    fn initializes_view(&self, pointer: &NodeView, is_forbidden: bool) -> bool {
+        let is_result = match self {
+            Self::Show(_) | Self::Clear => true,
+            // An unusable release counts too. But if the client may not read it, `ready` must fail
+            // with `read_error`.
+            Self::Reject(_) => !is_forbidden,
+            // Nothing new is known, so a `ready` that has failed must not succeed now.
+            Self::Keep | Self::Superseded => false,
+        };
+        // Until the pointer has been read, it only looks missing.
+        is_result && pointer.is_initialized()
+    }
+
     fn apply(self, published: &mut Published<NamedRelease<T>>) {
         let view = &mut published.observed;
         match self {

@@ -6,7 +6,7 @@
 //! * A **unique prefix**, such as a GUID, identifies the node.
 //! * A **common prefix**, such as `lock-`, may match the nodes of several callers in this session.
 //!   So each caller reserves its node in the client's memory ([`NodeReservation`]). After a lost
-//!   reply, it takes any unreserved node.
+//!   reply, it takes any unreserved match of this session, because no other caller is using that.
 //!
 //! A stalled server can deliver a lost create [late](super::lost_write), after the search. While
 //! that is possible, the client looks for such a duplicate periodically, and deletes it.
@@ -68,8 +68,8 @@ impl NodeSpec<'_> {
 /// # Errors
 ///
 /// Fails if the session has ended, or the server returns an error. That includes
-/// [`NodeExists`](crate::code::ErrorCode::NodeExists): names can repeat if the parent's counter is
-/// exhausted, or the prefix is not unique.
+/// [`NodeExists`](crate::code::ErrorCode::NodeExists): a name with a common prefix may be taken,
+/// and sequence numbers repeat once the parent's counter is exhausted.
 pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<'_>) -> Result<OwnNode, Error> {
     create_followed_by(client, session, spec, &|| ()).await
 }
@@ -77,8 +77,10 @@ pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<
 /// As [`create`], and lets the caller pipeline a request behind the create's retry.
 ///
 /// A lock pipelines a child list behind its create. If the parent is missing, both fail, and the
-/// client creates the parent and retries. For a unique name, it then calls `after_retry_queued`, so
-/// that the lock can list again in the same round trip.
+/// client creates the parent and retries. It then calls `after_retry_queued`, so that the lock can
+/// list again in the same round trip.
+///
+/// With a common prefix, a background task runs the create, and the callback is not used.
 pub(crate) async fn create_followed_by(
     client: &Client,
     session: SessionId,
@@ -119,7 +121,8 @@ impl Creator<'_> {
             || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // The tracker matters only on success. After an error, dropping `guard` cleans up.
+        // Tracks whether a connection is lost from here on: only then can a create be late. After
+        // an error it is not needed, because dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.
@@ -148,7 +151,8 @@ impl Creator<'_> {
         let send = || with_parents(|| self.create_parent(), || create_and_reserve(client, session, spec));
         let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
         let (created_path, reservation) = guard.create(send, find).await?;
-        guard.set_reserved_path(self.path, created_path, reservation);
+        let path_prefix = self.path;
+        guard.set_reserved_path(path_prefix, created_path, reservation);
         // The reservation protects this node, so the background removal of duplicates can start.
         guard.remove_late_nodes();
         Ok(())
@@ -170,7 +174,7 @@ impl Creator<'_> {
 /// time. So a background task awaits the reply and reserves the node. It has a head start, because
 /// a search must first list the node and then read it.
 ///
-/// Returns `None` if another caller has reserved the node nevertheless, or the client has ended.
+/// Returns `None` if another caller's search wins that race, or the client has ended.
 async fn create_and_reserve(
     client: &Client,
     session: SessionId,
@@ -186,6 +190,6 @@ async fn create_and_reserve(
             owned_client.create(&path, &data).mode(mode).optional_acl(acl.as_deref()).in_session(session).await?;
         Ok(NodeReservation::new(&owned_client, session, stat.czxid).map(|reservation| (path, reservation)))
     };
-    // If the client has ended, the search returns the reason.
+    // `None` starts a search. If the client has ended, that search fails with the reason.
     poll_in_background(client, Box::pin(create)).await.unwrap_or(Ok(None))
 }

@@ -4,7 +4,10 @@
 //! matters on a *shared* path, which has a persistent or recursive watch and also another kind.
 //!
 //! Usually one round over the paths is enough. But a server sets the recursive watches of a frame
-//! last, which would replace a child watch of the same path. That one is sent in a second round.
+//! last, which would replace a child watch of the same path. Both are needed, because a recursive
+//! watch misses children that the session may not read. So the child watch is sent in a second
+//! round. That is safe: the server keeps separate modes for child events and data events, and a
+//! recursive watch needs only the latter.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -73,7 +76,7 @@ impl<W: Clone> Registry<W> {
         while let Some((path, next_index)) = self.paths.next(cursor.path_index) {
             let index = next_index - 1;
             if index != cursor.path_index {
-                // The path at the cursor was removed.
+                // The cursor's slot is free, so `kinds_done` does not apply to this path.
                 cursor.move_to(index);
             }
             let kinds = self.choose_kinds(path, cursor);
@@ -101,11 +104,12 @@ impl<W: Clone> Registry<W> {
         if cursor.only_shared_paths && !self.is_shared(path) {
             return KindSet::EMPTY;
         }
-        let mut kinds = self.kinds_to_set(path);
+        let mut kinds = self.plan_watches(path);
         let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
         if cursor.round == Round::Second {
-            // The first round has skipped the child watch if the path had a recursive watch. If the
-            // caller has dropped that one since, only `on_server` still shows the skip.
+            // With a recursive watch, always send the child watch: even if it was set before, it
+            // may have been replaced. If the caller has dropped the recursive watch since the first
+            // round, only `on_server` shows that the child watch was skipped.
             let is_child_watch_missing = !self.paths.get(path).on_server.contains(List::Child);
             let was_skipped = kinds.contains(WatchKind::Child) && (has_recursive || is_child_watch_missing);
             return if was_skipped { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
@@ -126,7 +130,7 @@ impl<W: Clone> Registry<W> {
 
     /// Returns the kinds of watches that a path needs on the server. Also records which watches are
     /// now *carried*: they get their events through a persistent watch of the same path.
-    fn kinds_to_set(&mut self, path: PathKey) -> KindSet {
+    fn plan_watches(&mut self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         let mut needs_carrier = false;
         for watch in self.distinct_watches(path) {
@@ -139,10 +143,11 @@ impl<W: Clone> Registry<W> {
         // A read on a path with a persistent watch omits its watch flag, so as not to replace that
         // watch. If the persistent watch was dropped while the read was queued, set one anyway, or
         // the read would get no event.
-        if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.persistent_unsupported {
+        let has_persistent_or_recursive = can_carry(kinds, WatchKind::Data);
+        if needs_carrier && !has_persistent_or_recursive && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);
         }
-        // `None` would leave a kind unchanged.
+        // Always `Some`, so that `set_carried` updates the watches of every kind.
         let is_carried = |kind| Some(can_carry(kinds, kind));
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, is_carried);
         kinds

@@ -1,7 +1,8 @@
 //! Checks that a client's change was committed as often as its reported outcome says.
 //!
 //! For example, `Applied` requires one commit, and `NotApplied` none. Only a change with
-//! [`Effect::AtLeastOnce`] may be committed several times.
+//! [`Effect::AtLeastOnce`] may be committed several times. The commits come from the [`Oracle`],
+//! the simulator's record of what the servers really did.
 //!
 //! A client makes one change at a time, so its commits since the previous check normally belong to
 //! that change. But two kinds of earlier writes may be committed late, and are not held against it:
@@ -18,10 +19,13 @@ use zk_proto::{
     session::{State, WatchedEventKind},
 };
 
-use super::LOG as RECREATED_NODE;
+use super::LOG;
 use crate::sim::Oracle;
 use crate::sim::futures::now_or_never;
 use crate::sim::recipes::task::Task;
+
+/// The only audited node that the workload deletes and creates again.
+const RECREATED_NODE: &str = LOG;
 
 pub(super) struct Audit {
     states: States,
@@ -92,16 +96,17 @@ impl Audit {
 
     /// Records that the client has left a stalled server during this change to `path`.
     ///
-    /// Suppose that the server holds back a write that expects version 3. The client resends it to
-    /// another server, which raises the version to 4. The held-back copy can now succeed only if
-    /// the node is deleted, recreated, and reaches version 3 again.
+    /// These recipes write only if the node is still as they have read it. Suppose that the server
+    /// holds back a write that expects version 3. The client resends it to another server, which
+    /// raises the version to 4. The held-back copy can now succeed only if the node is deleted,
+    /// recreated, and reaches version 3 again.
     ///
     /// The workload recreates only `RECREATED_NODE`. So the stall matters only if the held-back
     /// write may be one to that node, by an earlier call or by this one.
     fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
         let stalled_write = if node.unknown_writes > 0 {
-            // The held-back write may belong to an earlier call whose outcome is still open.
+            // The held-back write may belong to an earlier call whose outcome is still unknown.
             StalledWrite::Anything
         } else if path == RECREATED_NODE {
             StalledWrite::of_change(reported, effect)
@@ -133,7 +138,7 @@ impl NodeChanges {
         (self.unknown_writes + held_back).min(commits.len())
     }
 
-    /// Updates the number of open writes after a call during which `commits` writes were committed.
+    /// Updates `unknown_writes` after a call during which `commits` writes were committed.
     fn update_unknown_writes(&mut self, reported: Reported, commits: usize) {
         self.unknown_writes = match reported {
             // A success settles all earlier writes: requests of one session keep their order, and
@@ -142,7 +147,7 @@ impl NodeChanges {
             Reported::Applied => 0,
             // This call has committed nothing, so each commit settles an earlier write.
             Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
-            // This call adds an open write. Each commit settles that one or an earlier one.
+            // This call adds an unknown write. Each commit settles that one or an earlier one.
             Reported::Unknown | Reported::Dropped => (self.unknown_writes + 1).saturating_sub(commits),
         };
     }
@@ -172,8 +177,8 @@ impl StalledWrite {
             // is false on a recreated node (see `record_stall`). Creates and deletes get no such
             // exception: once their outcome is reported as certain, a late copy is a violation.
             Effect::AtMostOnce => Self::SetData,
-            // Only exactly-once remains. It uses a marker node, which makes the late write fail.
-            _ => Self::Nothing,
+            // The write also creates a marker node, which makes the late copy fail.
+            Effect::ExactlyOnce => Self::Nothing,
         }
     }
 }

@@ -23,8 +23,8 @@ impl ClaimTarget<'_> {
         let client = &self.store.client;
         let session = self.session;
         let rewrite_entry = || {
-            let data = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
-            client.request(data).in_session(session)
+            let request = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
+            client.request(request).in_session(session)
         };
         // Another client may delete the claim, and another worker may then claim and rewrite the
         // entry. Finding our claim intact rules that out, up to the time of the check.
@@ -33,16 +33,16 @@ impl ClaimTarget<'_> {
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
         };
         // `join` queues the rewrite first, so the claim is checked after it.
-        let (rewritten, is_held) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
+        let (rewritten, claim_check) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
         let updated_item = match rewritten {
-            Ok(_) => is_held?.then(|| item.with_next_version()),
+            Ok(_) => claim_check?.then(|| item.with_next_version()),
             // If the claim is still ours, the new version comes from an earlier attempt whose reply
             // was lost. Read the entry again; another id means that a new entry has reused the
             // name.
             Err(Error::Server(ErrorCode::BadVersion)) => {
                 let current =
                     self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
-                // `is_held` is older than this read, so check again.
+                // `claim_check` is older than this read, so check again.
                 if still_holds_claim().await? { current } else { None }
             }
             Err(Error::Server(ErrorCode::NoNode)) => None,
