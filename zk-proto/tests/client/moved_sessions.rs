@@ -14,7 +14,8 @@ use crate::test_env::{Fault, run, run_unconnected};
 /// client has to close it.
 #[test]
 fn session_moved_inside_a_multi_causes_a_reconnect() {
-    // A guard's transaction begins with a check of the lock's node, so the `set_data` has index 1.
+    // The client must notice the error at any position. A guard's transaction begins with a check
+    // of the lock's node (index 0), which the `set_data` follows (index 1).
     for failing_op_index in [0, 1] {
         run(async |env| {
             let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
@@ -32,8 +33,9 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
 }
 
 /// A restore from a backup can bring back the node of a released lock. So after each reconnect, the
-/// client looks for such nodes, normally by listing their parents. It uses `getEphemerals` instead
-/// if the released nodes have more than two parents, or if one had no unique name.
+/// client looks for such nodes. It normally lists their parents, and recognizes the nodes by a
+/// unique tag in their names. It uses `getEphemerals` instead if the released nodes have more than
+/// two parents, or if one had no tag.
 ///
 /// A 3.5 server closes the connection on that request. Nodes that are still held need no search, so
 /// they must not make the client send it.
@@ -41,7 +43,7 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
 fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(
         Version::V3_5,
-        |builder| builder,
+        |default_settings| default_settings,
         async |env| {
             env.connect().await;
             let lock = Lock::new(&env.client, "/lock").unwrap();
@@ -49,7 +51,7 @@ fn a_holder_sends_no_unsupported_request_to_an_old_server() {
             lock.acquire().await.unwrap().release().await.unwrap();
             let guard = lock.acquire().await.unwrap();
             // If held nodes counted, these two would meet both conditions: they bring the number of
-            // parents to three, and `job_` replaces the unique name.
+            // parents to three, and the prefix `job_` replaces the tag.
             let _lease = Semaphore::new(&env.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
             let _named =
                 Lock::new(&env.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();

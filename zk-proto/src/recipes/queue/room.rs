@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// With a limit up to this, a waiting producer simply lists the queue after each change. Such a
-/// list has about a kilobyte.
+/// list is about 1 kB.
 const MAX_LIMIT_FOR_LISTING: usize = 20;
 
 /// How long a producer reuses its count of foreign children while the queue changes.
@@ -40,8 +40,8 @@ impl Store {
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let may_wait = when_full == WhenFull::Wait;
-        // An outdated foreign count can make the queue look full. That only delays a producer that
-        // waits, but would wrongly reject any other. So only the former uses the cached count.
+        // The cached foreign count can be wrong either way until the next list. A producer that
+        // cannot wait does not use it, because too low a count would get its item rejected.
         let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if waits_by_stat {
@@ -119,7 +119,8 @@ impl Store {
         // This watcher polls for dropped events itself. It fails if the session ends, which is just
         // another reason to check again.
         _ = watcher.changed().await;
-        // This includes foreign children. If they hide free room, the next call's list finds it.
+        // A `Stat` is cheaper than another list, but counts foreign children too. If those make the
+        // queue look full, the next call's list finds the room.
         Ok(num_children(self.stat().await?) < limit)
     }
 

@@ -2,16 +2,16 @@
 //!
 //! Before 3.9, a server keeps only the last watch mode that was set on a path (ZOOKEEPER-4466). If
 //! `/a` has a persistent or recursive watch, a one-shot watch on `/a` would replace it. So a read
-//! omits its watch flag, and the client fires the one-shot watch from the other watch's events. The
-//! one-shot watch is *carried*, and the other is its *carrier*. A recursive watch can also carry a
-//! persistent one, whose request then asks for the recursive mode again.
+//! omits its watch flag, on every server version, and the client fires the one-shot watch from the
+//! other watch's events. The one-shot watch is *carried*, and the other is its *carrier*. A
+//! recursive watch can also carry a persistent one, whose request then asks for the recursive mode.
 //!
 //! In two cases, a reply leaves the server without a one-shot watch that a caller needs:
 //!
 //! * A read has omitted its watch flag, but the carrier is gone by the time of the reply.
-//! * Before 3.9, a new recursive watch replaces a child watch. It cannot carry that watch, because
-//!   recursive watches get no child events. Setting it again is safe, because such a server
-//!   stores the recursive watch among its data watches.
+//! * Before 3.9, a new recursive watch replaces both the data and the child watch. It gets no child
+//!   events, so it cannot carry the child watch, which must be set again. That does not harm the
+//!   recursive watch: its events come from the server's separate table of data watches.
 
 use alloc::sync::Arc;
 
@@ -69,6 +69,7 @@ impl<W: Clone> Registry<W> {
         let mut kind_on_server = kind;
         self.change(id, path, |watch| {
             watch.kind = kind;
+            // Ask before the stage changes: a confirmed watch returns its own kind.
             kind_on_server = watch.requested_kind();
             if watch.stage != Stage::Abandoned {
                 watch.stage = Stage::Confirmed;
@@ -81,19 +82,19 @@ impl<W: Clone> Registry<W> {
     fn confirm_persistent(
         &mut self,
         path: PathKey,
-        kind: WatchKind,
+        kind_on_server: WatchKind,
         has_watcher: bool,
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
-        self.paths.get_mut(path).on_server.insert(List::of(kind));
+        self.paths.get_mut(path).on_server.insert(List::of(kind_on_server));
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
-        // Before 3.9, even an abandoned watch has replaced the path's others, and must carry them.
-        let has_replaced_others = !self.server_keeps_all_modes;
-        let is_carrier = has_watcher || has_replaced_others;
-        let missing = if is_carrier { self.start_carrying(path, kind) } else { None };
-        // A persistent watch that a recursive one has replaced gets no child events after
-        // `last_zxid`. The client must supply them.
+        // A watch that its caller still wants becomes a carrier. Before 3.9, so does an abandoned
+        // one: it has replaced the path's other watches, which now depend on its events.
+        let is_dispensable = !has_watcher && self.server_keeps_all_modes;
+        let missing = if is_dispensable { None } else { self.start_carrying(path, kind_on_server) };
+        // If a recursive watch has replaced a persistent one, child events stop after `last_zxid`.
+        // The session then sets a child watch of its own to supply them.
         self.track_children_if_replaced(path, last_zxid);
         missing
     }
@@ -104,12 +105,14 @@ impl<W: Clone> Registry<W> {
         (Arc::from(self.paths.text(path)), kind)
     }
 
-    /// Lets a new persistent or recursive watch carry the confirmed watches of its path.
+    /// Lets a new persistent or recursive watch carry the confirmed watches of its path. Returns
+    /// the child watch to set again, if any.
     fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
         let replaced_child_watch = List::of(carrier) == List::Recursive && !self.server_keeps_all_modes;
         // The closure gives the new `carried` flag, or `None` to keep it. Pending watches are
         // skipped: their requests are already encoded, so their watch flags cannot change.
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
+            // Any persistent watch that carried it has been replaced too.
             WatchKind::Child if replaced_child_watch => Some(false),
             _ if can_carry(KindSet::of(carrier), kind) => Some(true),
             _ => None,

@@ -29,6 +29,7 @@ use crate::{
 pub(in crate::session) struct Removal {
     path: Arc<str>,
     watcher_type: WatcherType,
+    /// The affected lists, kept for a retry. `WatcherType::Any` does not identify them.
     lists: ListSet,
 }
 
@@ -95,7 +96,7 @@ impl<W: Clone> Registry<W> {
     /// the first, its *carrier*.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // This server holds both watches at once, so the carrier is not needed after all.
+            // The watch was set before its carrier, and this server turned out to keep both.
             WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
             WatchKind::Persistent => ListSet::of(List::Recursive),
             // A recursive watch gets no child events. Data events reach both kinds.
@@ -126,7 +127,7 @@ impl<W: Clone> Registry<W> {
 /// would lose their watch. So the registry decides anew what no watcher uses.
 #[derive(Debug)]
 pub(in crate::session) struct ThrottledRemovals {
-    /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
+    /// When to retry the next path: one per `THROTTLE_BACKOFF`, to spare the busy server.
     pub(in crate::session) due: Instant,
     /// The watches to remove from each path. Has at most `Limits::watches` paths. Any further
     /// unused watches stay on the server, at worst until the link ends.
@@ -134,6 +135,7 @@ pub(in crate::session) struct ThrottledRemovals {
 }
 
 impl<T, W: Clone> Session<T, W> {
+    /// Sends `removal`, if any. Most replies and events have none, so only the test is inlined.
     #[inline]
     pub(in crate::session) fn remove_from_server(&mut self, removal: Option<Removal>) {
         if let Some(removal) = removal {
@@ -160,8 +162,8 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, lists: ListSet) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         // Recover the path from the sent frame, behind the 4-byte length and the header.
-        let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
-        let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
+        let body = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
+        let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(body).get() else { return };
         let due = self.now + THROTTLE_BACKOFF;
         let throttled = ready
             .throttled_removals

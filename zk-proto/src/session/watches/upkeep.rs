@@ -5,10 +5,10 @@
 //! There are three occasions:
 //!
 //! * `Internal::SetWatches`: after a reconnect, the [replay](super::replay) restores all watches.
-//! * `Internal::SetWatch`: the server has lost a single one-shot watch. Before 3.9, for example, a
-//!   recursive watch replaces the other watches of its path.
-//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its watch. The
-//!   tracker stands in for a persistent watch that was replaced in that way.
+//! * `Internal::SetWatch`: a single one-shot watch is missing. Before 3.9, watches of different
+//!   modes on one path replace each other; see [`confirm`](super::confirm).
+//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its child watch. If
+//!   a recursive watch replaces a persistent one, child events stop, so a tracker supplies them.
 
 use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
@@ -35,12 +35,15 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let event: WatcherEvent = input.get()?;
         let (Some(kind), Some(path)) = (WatchedEventKind::from_wire(event.event_type), event.path) else {
+            // The event is not about a node.
             return Ok(());
         };
+        // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // Normally, an event means that the server has used up its one-shot watch on the path. But
-        // `setWatches` reports a past change directly, and any watch already on the path stays set.
-        // Such an event has no zxid, and arrives just before the reply to the `setWatches`.
+        // An event normally uses up the server's one-shot watch, and the registry records that. But
+        // `setWatches` reports a past change without using up a watch that is already set. Such an
+        // event has no zxid, and precedes the reply. The replay needs no such care, because a new
+        // connection starts without watches.
         let may_be_past_change =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -71,8 +74,8 @@ impl<T, W: Clone> Session<T, W> {
             _ => None,
         };
         // `unused`: the caller has dropped its watch meanwhile, so the server's is not needed.
-        // `missing`: a new recursive watch has replaced a child watch. Or this read omitted its
-        // watch flag to spare a persistent watch, which has since been removed.
+        // `missing`: a new recursive watch has replaced a child watch. Or this read set no watch,
+        // to share a persistent watch's events instead, and that watch has since been removed.
         let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
@@ -88,8 +91,8 @@ impl<T, W: Clone> Session<T, W> {
         self.check_child_trackers();
     }
 
-    /// Queues an `exists` for each child tracker that may have missed a change. The `cversion` in
-    /// the reply shows whether it has. A closing session discards these checks.
+    /// Queues an `exists` for each child tracker that the last event or reply has started or
+    /// triggered. The `cversion` reveals missed changes. A closing session discards these checks.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {

@@ -17,13 +17,13 @@ use crate::{Zxid, code::ErrorCode, record::Stat};
 /// nodes here are empty, so any value works.
 const MAX_REREAD_BYTES: usize = 0;
 
-/// Returns an empty mirror of `/r` that has begun its first resync, with ample depth and window.
+/// Returns an empty mirror of `/r` that has begun its first resync. No test reaches these limits.
 fn mirror(watch_mode: WatchMode) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
-    let window = 64;
+    let max_in_flight = 64;
     let any_key = HashKey::new([1, 2]);
-    let mut mirror = Mirror::new(scope, watch_mode, window, any_key);
+    let mut mirror = Mirror::new(scope, watch_mode, max_in_flight, any_key);
     mirror.start_resync(MAX_REREAD_BYTES);
     mirror
 }
@@ -70,7 +70,8 @@ fn visible(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
     mirror.nodes().map(|(path, node)| (&**path, node.stat.czxid.0, node.stat.mzxid.0)).collect()
 }
 
-/// Takes the paths that were added, updated or removed, with one entry for each change.
+/// Takes the paths that were added, updated or removed, with one entry for each change. Only a
+/// write of a node's data counts as an update; a change of its child list does not.
 fn changed(mirror: &mut Mirror) -> Vec<String> {
     mirror.take_changed().iter().map(|path| path.to_string()).collect()
 }
@@ -94,6 +95,7 @@ fn loaded(watch_mode: WatchMode) -> Mirror {
     mirror
 }
 
+/// `loaded` asserts which reads the mirror makes, and in which order.
 #[test]
 fn a_tree_is_read_from_the_root_and_leaves_are_not_listed_under_a_recursive_watch() {
     for watch_mode in [WatchMode::Recursive, WatchMode::PerNode] {
@@ -135,26 +137,34 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
-/// A deletion event can stand in for the answer to a resync's read, but not if a later event has
-/// reported a new node at that path. The mirror would otherwise be complete without that node.
-#[test]
-fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
+/// Returns a mirror whose resync lacks only the answer for `/r`. That read is queued.
+fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
-    // Set up a resync that waits only for the root. It starts while a read of the root is in
-    // flight, and the root is then recreated without children.
+    // A resync normally reads the root first. But a node has only one data read at a time, so a
+    // read that is already in flight holds the root back while the descendants are queued.
     mirror.queue_read("/r", ReadKind::Node);
-    let earlier = mirror.take_next_read().unwrap();
+    let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
+    // An empty root replaces the tree, which is why the descendants are `Absent` below.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
-    // The lost read is queued again, behind the resync's reads of the descendants.
-    mirror.handle_answer(earlier, Answer::Lost);
+    // Losing the root's read puts it at the end of the queue.
+    mirror.handle_answer(in_flight, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
+    mirror
+}
 
-    // The root is deleted once more, and recreated before the mirror has applied that deletion. So
-    // this `Absent` is outdated, and the mirror has to ask the server.
+/// After a deletion event, the cache answers its own read with `Absent`, without a request. That
+/// can complete a resync, unless a later event has reported a new node at the path. The mirror
+/// would otherwise be complete without that node.
+#[test]
+fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
+    let mut mirror = resync_waiting_for_the_root();
+
+    // The root is deleted, and recreated before the mirror has applied that deletion. So this
+    // `Absent` is outdated, and the mirror has to ask the server.
     mirror.queue_deletion("/r");
     let deletion = mirror.take_next_read().unwrap();
     mirror.queue_read("/r", ReadKind::Node);
@@ -167,8 +177,11 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     assert_eq!(visible(&mirror), [("/r", 12, 12)]);
 }
 
+/// A resync normally does not wait for reads that an event has caused. But if such a read lists
+/// `/r` before the resync reads `/r`, the resync finds the list up to date and skips it. So it has
+/// to wait for the children in the event's list.
 #[test]
-fn a_resync_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node() {
+fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     let mut mirror = loaded(WatchMode::PerNode);
     mirror.start_resync(MAX_REREAD_BYTES);
     mirror.child_watch_fired("/r");
@@ -243,6 +256,7 @@ fn a_resync_lists_again_and_accepts_older_states() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
+        // The new leaf `c` is listed to set its child watch. `b` still had one from `loaded`.
         if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
@@ -291,6 +305,8 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     assert!(mirror.errors().is_empty() && mirror.is_complete());
 }
 
+/// A read of a missing node's data sets no watch. So with `PerNode`, the mirror is incomplete until
+/// an `exists` (`ReadKind::Presence`) watches for the root's creation.
 #[test]
 fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
     let mut recursive = mirror(WatchMode::Recursive);
@@ -318,7 +334,7 @@ fn a_list_of_a_replaced_node_is_not_applied() {
 }
 
 #[test]
-fn the_window_limits_the_reads_in_flight() {
+fn max_in_flight_limits_the_reads_that_are_taken() {
     let mut mirror = mirror(WatchMode::Recursive);
     mirror.max_in_flight = 3;
     let names: Vec<String> = (0..10).map(|name| name.to_string()).collect();
@@ -329,5 +345,6 @@ fn the_window_limits_the_reads_in_flight() {
         ReadKind::Children,
         Answer::Children(names.iter().map(String::as_str).collect(), Some(stat(1, 1, 10, 11))),
     );
-    assert_eq!(mirror.take_reads(usize::MAX).len(), 3);
+    let no_caller_limit = usize::MAX;
+    assert_eq!(mirror.take_reads(no_caller_limit).len(), 3);
 }

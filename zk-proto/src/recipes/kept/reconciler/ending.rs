@@ -1,7 +1,7 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
 //!
-//! The [`Reconciler`] is the task that has kept the node so far. What it does depends on how far
-//! its create has got:
+//! The [`Reconciler`] is the task that has kept the node so far. It runs one *step* at a time, such
+//! as a create or a check. How it removes the node depends on how far the create has got:
 //!
 //! * If the node may exist, it deletes the node.
 //! * If a sequential create has no reply yet, it first has to learn the node's number.
@@ -25,7 +25,7 @@ impl Reconciler {
             self.wait_for_sequence_number().await;
         }
         if self.is_refused_without_node() {
-            // There is no node. Skip the delete, which a read-only server would refuse too. The
+            // Skip the needless delete: it could be refused too, as by a read-only server. The
             // sweep does nothing unless an earlier create got no reply.
             if let Some(session) = self.session {
                 self.delete_if_created_late(session);
@@ -44,22 +44,23 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Returns whether the last step was refused, and no step of this session has seen the node or
-    /// may have written it. That rules out only an ephemeral node: others outlive their session.
+    /// Returns whether the server refused the last step, and there is no node to delete. That is
+    /// known only for an ephemeral node that this session has neither seen nor written. A
+    /// persistent node may remain from an earlier session.
     fn is_refused_without_node(&self) -> bool {
         self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node
     }
 
-    /// Waits for the running step, if any. While the path is unknown, that is a create or a search
-    /// for its node. Deleting by prefix is a last resort: it could match another kept node.
+    /// Waits for the running step, if any: the create, or a search for its node after a lost reply.
+    /// Without the number, the removal must search by name prefix, which may match another node.
     async fn wait_for_sequence_number(&mut self) {
         let Phase::Stepping(step) = &mut self.phase else { return };
         match step.await.effect {
             Effect::SequentialCreated { path, .. } => self.path = Some(path.into()),
-            // The create's reply was lost, and the search has failed too.
-            Effect::Failed { step: StepKind::FindSequential, .. } => self.may_exist_at_unknown_path = true,
-            // The create has definitely failed.
-            Effect::Failed { .. } => self.may_exist_at_unknown_path = false,
+            Effect::Failed { step: failed, .. } => {
+                // A failed create leaves no node, but a failed search proves nothing.
+                self.may_exist_at_unknown_path = failed == StepKind::FindSequential;
+            }
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }
     }
@@ -78,7 +79,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // No node is kept any more, so the sweep spares none.
+        // Without a path, the node can have any number. `except` would spare a node still in use.
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -71,13 +71,14 @@ impl StepContext {
         };
         retry_in_any_session(client, remove).await?;
 
-        // `delete_if_owned` waits only if it finds a node, but a lost create may still bring one.
-        if lost_creates.oldest_tracker().is_none() {
+        let has_lost_create = lost_creates.oldest_tracker().is_some();
+        if !has_lost_create {
             return Ok(());
         }
+        // If `delete_if_owned` found no node, it has not waited, and the create may still arrive.
         let has_waited = tracker.wait_out_stall(client).await;
         if !has_waited {
-            // No server has stalled, or the time to wait for it is already over.
+            // No late write is expected any more, so the removal above was final.
             return Ok(());
         }
         // The path was free during the wait, so a node there may now be another client's. Delete it
@@ -102,7 +103,7 @@ impl StepContext {
         loop {
             let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.spec.mode {
-                // Delete the child that the client writes to in order to renew the TTL.
+                // The client renews the TTL by writing to this child, which would block the delete.
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }
             match self.delete(&self.path, expected_version(&stat)).await {
