@@ -1,4 +1,5 @@
-//! Unit tests of `acl`.
+//! Tests the text form of permissions and ACLs, which is that of ZooKeeper's shell (`zkCli.sh`),
+//! and the ids of the `digest` scheme.
 
 use super::*;
 use alloc::string::ToString;
@@ -7,15 +8,18 @@ use alloc::string::ToString;
 fn permissions_print_as_the_shell_prints_them() {
     assert_eq!(Perms::ALL.to_string(), "cdrwa");
     assert_eq!((Perms::READ | Perms::WRITE).to_string(), "rw");
+    // Bits that ZooKeeper does not define follow in hex.
     assert_eq!(Perms(0x41).to_string(), "r+0x40");
 }
 
 #[test]
 fn permissions_round_trip_and_invalid_letters_are_rejected() {
+    // Every combination of the five permissions and one undefined bit, and then the extremes.
     for perms in (0..64).chain([i32::MIN, i32::MAX, -1]).map(Perms) {
         assert_eq!(perms.to_string().parse(), Ok(perms));
     }
     assert_eq!("awr".parse(), Ok(Perms::ADMIN | Perms::WRITE | Perms::READ));
+    // A malformed hex suffix is reported at its `+`.
     for (text, found) in [("rx", 'x'), ("r w", ' '), ("R", 'R'), ("r+0xg", '+'), ("+0x", '+'), ("+0x-1", '+')] {
         assert_eq!(text.parse::<Perms>(), Err(PermsError { found }), "{text}");
     }

@@ -3,16 +3,16 @@
 //! A lock stays valid only while the holder's heartbeats get replies, and a server answers in
 //! order. So the *window* limits the requests in flight, and the rest wait in the send queue.
 //!
-//! The window starts at a minimum, by default 32 reads or 512 writes. It grows by the requests that
-//! the server has answered in the last sixteenth of the session timeout. At 100 replies a second
-//! and a timeout of 10 s, those are 62. To bound the server's memory, only the latest 8 MiB of
-//! requests and replies count.
+//! The window is a minimum, by default 32 reads or 512 writes, plus the requests that the server
+//! has answered in the last sixteenth of the session timeout. At 100 replies a second and a timeout
+//! of 10 s, it is 32 + 62 reads. To bound the server's memory, only the latest 8 MiB of requests
+//! and replies count towards the second term.
 //!
 //! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
 //! `BulkWrites`, and closing with a backlog.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
-//! short session has a timeout of 10 s.
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! `run_with_short_session` gives it a session timeout of 10 s.
 
 use crate::prelude::*;
 
@@ -25,6 +25,7 @@ fn with_close_timeout(builder: Builder, timeout: Option<Duration>) -> Builder {
     }
 }
 
+/// Creates `/t` with `nodes` children.
 async fn create_tree(env: &TestEnv, nodes: usize) {
     let children = (0..nodes).map(|number| Op::create(format!("/t/{number}"), b""));
     env.other_client.multi().create("/t", b"").ops(children).await.unwrap();
@@ -54,9 +55,9 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
-/// A read weighs as much as 16 writes. By weight alone, the window that the reads have opened would
-/// admit all 2,400 writes at once, and a heartbeat would wait behind them for 12 s. The lock
-/// survives because the window also limits the number of requests, whatever their weight.
+/// A read takes as much room in the window as 16 writes. So the 32 + 125 reads of this window would
+/// make room for all 2,400 writes, and a heartbeat would wait behind them for 12 s. To prevent
+/// that, the window also limits the plain number of requests, here to 512 + 125, which take 3 s.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -92,8 +93,9 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             env.sleep_ms(1_500).await;
             assert_eq!(held.status(), LockStatus::Held);
 
-            // A holder sends a `sync` every 1.25 s, to prove that its server still reaches the
-            // leader. The fault only serves to record the arrival of the next one.
+            // A holder sends a `sync` every eighth of the session timeout (1.25 s), to prove that
+            // its server still reaches the leader. `faults()` lists the requests that the filter
+            // has hit, so it shows when the next `sync` arrives. The kind of fault does not matter.
             env.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::StopAnswering));
             env.sleep_ms(1_300).await;
             assert_eq!(env.faults().len(), 1, "the sync has reached the server");
@@ -116,7 +118,8 @@ fn a_server_holds_about_8_mib_of_large_replies() {
             peak = peak.max(env.client.metrics().in_flight);
         }
 
-        // 8 MiB are about 84 replies of 100 kB.
+        // 8 MiB hold about 84 replies of 100 kB. The window forgets a quarter of them at a time,
+        // which leaves 63 to 84. The minimum adds little: it shrinks to about 5 such large reads.
         assert!((64..=96).contains(&peak), "{peak} in flight");
     });
 }
@@ -151,7 +154,7 @@ fn a_walk_times_out_only_when_replies_stop() {
         env.limit_replies_per_second(10);
         let mut walk = TreeWalk::new(&env.client, "/t").unwrap().request_timeout(SECOND);
         // At this rate, a read can wait behind the others for longer than the timeout of 1 s. That
-        // must not fail the walk while replies keep arriving. Stop anywhere in the middle.
+        // must not fail the walk while replies keep arriving. 200 is an arbitrary point mid-walk.
         for _ in 0..200 {
             walk.next().await.unwrap().unwrap();
         }
@@ -199,8 +202,8 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
             env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
             // Spread the large nodes over the whole request: 500 / 34 gives every 14th place.
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
-            // A client that measured only a random sample of the nodes could be right by chance. So
-            // repeat the read a few times.
+            // The result must not depend on chance, as it would if the client measured only a
+            // sample of the nodes. So it must be the same for several reads.
             for _ in 0..5 {
                 env.disconnect_at_next(OpCode::MultiRead, Lost::Request);
 
@@ -259,9 +262,9 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     let mut low = zk_proto::Limits::default();
     low.in_flight_requests = 200;
     low.backlog_requests = 100;
-    // Counts the last 1,500 writes (5 s). With the default limits, the backlog grows by 50 writes a
-    // second, until every write waits longer than its timeout. Low limits keep the backlog short,
-    // so the writes that reach the server succeed: about 5 × 250.
+    // Counts the successes among the last 1,500 writes (5 s). With the default limits, the backlog
+    // grows by 50 writes a second, until every write waits longer than its timeout. With low
+    // limits, the excess writes fail without being sent, and the others succeed: about 5 × 250.
     for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
@@ -322,6 +325,7 @@ fn bulk_writes_average_64_kib_a_transaction() {
         env.client.sync("/").await.unwrap();
         // Each write has 1 KiB, and each transaction takes one zxid.
         let average = 2_000 / (env.zxid().0 - before);
+        // The lower bound is loose. It only rules out far more padding than necessary.
         assert!((48..=64).contains(&average), "{average} KiB");
     });
 }
@@ -390,8 +394,9 @@ fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
         reads_after_write: usize,
         are_all_answered: bool,
     }
-    // The close timeout is 2 s, also by default, which is enough for 2,000 replies. But halfway
-    // through it, the client fails the reads that are still queued in front of a write.
+    // The explicit and the default close timeout are both 2 s, enough for 2,000 replies. Writes
+    // matter more than reads, so after 1 s the client fails the reads still queued ahead of a
+    // write. By then, 900 reads have been answered, but 5,000 have not.
     let cases = [
         Case { reads_before_write: 0, reads_after_write: 1_900, are_all_answered: true },
         Case { reads_before_write: 900, reads_after_write: 900, are_all_answered: true },

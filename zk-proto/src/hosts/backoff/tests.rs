@@ -47,20 +47,20 @@ fn delays_follow_the_table() {
     ];
 
     for Case { failures, servers, min_ms, max_ms } in table {
-        let least = Duration::from_millis(min_ms);
-        let longest = Duration::from_millis(max_ms);
+        let min = Duration::from_millis(min_ms);
+        let max = Duration::from_millis(max_ms);
         let mut shortest_seen = Duration::MAX;
         let mut longest_seen = Duration::ZERO;
         for seed in 0..=255 {
             let delay = backoff.delay(failures, servers, &mut Rng::new([seed; 32]));
-            assert!((least..=longest).contains(&delay), "{failures} of {servers}, seed {seed}: {delay:?}");
+            assert!((min..=max).contains(&delay), "{failures} of {servers}, seed {seed}: {delay:?}");
             shortest_seen = shortest_seen.min(delay);
             longest_seen = longest_seen.max(delay);
         }
         // The samples come within 5 % of both ends of the range, so clients drift apart.
-        let margin = (longest - least) / 20;
-        assert!(shortest_seen <= least + margin, "{failures} of {servers}: at least {shortest_seen:?}");
-        assert!(longest_seen >= longest - margin, "{failures} of {servers}: at most {longest_seen:?}");
+        let margin = (max - min) / 20;
+        assert!(shortest_seen <= min + margin, "{failures} of {servers}: at least {shortest_seen:?}");
+        assert!(longest_seen >= max - margin, "{failures} of {servers}: at most {longest_seen:?}");
     }
 }
 

@@ -1,9 +1,10 @@
 //! Fault injection for queues: no item is lost or delivered twice.
 //!
 //! `with_each_refusal_or_write_fault` reruns a test many times. Each run hits a different request
-//! of `env.client` (`ours`) with a refusal, a lost reply or a late write. Some runs follow a lost
-//! reply with a refusal, to disturb the recovery too. `with_each_fault` also loses requests and
-//! sessions. `env.other_client` (`theirs`) gets no faults.
+//! of `env.client` (`ours`) with a refusal (an error reply), a lost reply, or a late write (one
+//! that the server applies after the disconnect). Some runs follow a lost reply with a refusal, to
+//! disturb the recovery too. `with_each_fault` also loses requests and sessions. `env.other_client`
+//! (`theirs`) gets no faults.
 //!
 //! If a fault makes a call fail, `retry_once` retries it, and `none_if_injected_error` returns
 //! `None`. Both panic on other errors. `wait_for_retries` sleeps for 12 s, which outlasts the
@@ -73,26 +74,28 @@ fn a_queue_delivers_each_item_once_and_in_order() {
 }
 
 #[test]
-fn a_queue_with_receipts() {
+fn a_queue_with_receipts_delivers_each_item_once() {
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, Queue::exact));
 }
 
 #[test]
-fn a_queue_whose_consumers_take_in_turn() {
+fn taking_in_turn_delivers_each_item_once() {
     // `in_turn` makes each take acquire a lock first, whose requests get faults too.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, Queue::in_turn));
 }
 
 #[test]
-fn a_queue_whose_list_is_kept() {
+fn a_queue_with_a_cached_child_list_delivers_each_item_once() {
     // `keep_list_above(0)` caches the child list between takes, however short it is.
     with_each_refusal_or_write_fault(|env| put_and_take_two(env, |queue| queue.keep_list_above(0)));
 }
 
 #[test]
 fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
-    // A native entry has a unique name, so the client finds it after the lost reply. A simple entry
-    // has none, so `put_again` stores a duplicate.
+    // `put_again` retries a put instead of returning `Put::Unknown`. In the native layout, an
+    // item's node has a unique name, so the client finds it after the lost reply and needs no
+    // retry. In the simple layout, the client cannot recognize its node, and the retry stores a
+    // duplicate.
     for (layout, items) in [(QueueLayout::Native, 1), (QueueLayout::Simple, 2)] {
         run(async |env| {
             env.other_client.create("/a", b"").await.unwrap();
@@ -134,7 +137,7 @@ fn a_take_says_whether_it_has_the_item() {
 #[test]
 fn a_dropped_take_puts_its_item_back() {
     with_each_refusal_or_write_fault(async |env| {
-        // With the parent of the receipts in place, the take's first transaction can succeed.
+        // Create the parent of the receipts, so that the take goes straight to removing the item.
         env.other_client.create("/a-receipts", b"").await.unwrap();
         assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(Put::Done));
         let ours = Queue::new(&env.client, "/a").unwrap().exact();
@@ -155,7 +158,7 @@ fn a_dropped_take_puts_its_item_back() {
 }
 
 #[test]
-fn queues_by_priority_and_by_time() {
+fn priority_and_delay_queues_deliver_the_urgent_or_due_item_once() {
     with_each_refusal_or_write_fault(async |env| {
         let by_priority = PriorityQueue::new(&env.client, "/a").unwrap();
         env.put_exactly_one("/a", async || by_priority.put(2, b"later").await).await;
@@ -163,7 +166,9 @@ fn queues_by_priority_and_by_time() {
         env.expect_item(env.retry_once(async || by_priority.take().await).await, "urgent");
         assert_eq!(env.children("/a").len(), 1);
 
-        let by_time = DelayQueue::new(&env.client, "/b", || SystemTime::UNIX_EPOCH).unwrap();
+        // The clock stands still at the time when the item is due.
+        let clock = || SystemTime::UNIX_EPOCH;
+        let by_time = DelayQueue::new(&env.client, "/b", clock).unwrap();
         env.put_exactly_one("/b", async || by_time.put(SystemTime::UNIX_EPOCH, b"due").await).await;
         env.expect_item(env.retry_once(async || by_time.take().await).await, "due");
         assert!(env.retry_once(async || by_time.take_timeout(Duration::from_secs(1)).await).await.is_none());
@@ -194,14 +199,16 @@ fn a_work_queue_keeps_an_item_until_it_is_acknowledged() {
 }
 
 #[test]
-fn a_work_queue_in_the_layout_of_kazoo() {
+fn a_kazoo_work_queue_keeps_an_item_until_it_is_acknowledged() {
+    // `keep_list_above(0)` is independent of the layout. It adds coverage of the cached child list.
     with_each_refusal_or_write_fault(|env| {
         put_requeue_and_ack(env, |queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0))
     });
 }
 
 #[test]
-fn a_work_queue_with_receipts() {
+fn receipts_tell_a_worker_the_outcome_after_a_lost_reply() {
+    // These layouts have no unique entry names, so a put depends on its receipt after a lost reply.
     for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
         with_each_refusal_or_write_fault(async |env| {
             // `divert_after(5)` would move the item to the dead letters after five deliveries. Here
@@ -230,9 +237,9 @@ fn competing_workers_claim_different_items() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&env.other_client).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
+        // With the parent of the claims in place, both workers go straight to claiming. They list
+        // the claims before either has created one, so they collide on the first item.
         env.other_client.create("/a/taken", b"").await.unwrap();
-        // The parent of the claims exists, so both workers go straight to claiming. They list the
-        // claims before either has created one, so they collide on the first item.
         let first = new(&env.client);
         let second = new(&env.client);
         let take = async |queue: &WorkQueue| env.retry_once(async || queue.take().await).await;
@@ -254,7 +261,7 @@ fn competing_workers_claim_different_items() {
 /// A worker that has a cached child list, and last saw few claims, tries the first entry without
 /// listing the claims. The later rounds inject faults into that fast path.
 #[test]
-fn a_worker_that_does_not_list_the_claims() {
+fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap().keep_list_above(0);
         assert_eq!(new(&env.other_client).put_all(&[b"1", b"2"]).await, Ok(Put::Done));
@@ -296,8 +303,8 @@ fn competing_consumers_take_different_items_in_order() {
         // Six of the ten items were taken.
         assert!(env.children("/a").len() == 4 || env.has_lost_connection());
         // Even under contention, a plain queue must create no helper node such as `/a-receipts`.
-        let all_nodes = env.acls_by_path();
-        assert!(all_nodes.keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
+        let mut all_paths = env.acls_by_path().into_keys();
+        assert!(all_paths.all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });
 }
 

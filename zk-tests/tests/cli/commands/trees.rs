@@ -58,7 +58,7 @@ fn a_tree_is_drawn() {
 }
 
 #[test]
-fn a_tree_is_deleted_with_all_below() {
+fn recursive_rm_deletes_a_node_and_its_descendants() {
     on_each_server("rm", |zk| {
         create_nodes(zk);
         zk.run("rm /t").fails(exit::CONFLICT, &["/t: node has children"]);
@@ -184,6 +184,7 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
         create_nodes(zk);
         zk.ok("create /t/a/x/deep");
         zk.ok("create /u");
+        // Read and admin permissions allow replacing the ACL, but not creating a child.
         zk.ok("create /u/a --acl world:anyone:ra");
         zk.run("create /u/a/x").fails(exit::NO_AUTH, &["permission missing"]);
 
@@ -263,6 +264,7 @@ fn recursive_rm_leaves_only_the_nodes_that_it_may_not_delete() {
         .map(|path| json!({ "path": path }))
         .collect();
     zk.run_with_stdin("import /t", serde_json::to_string(&nodes).unwrap()).ok();
+    // Without the delete permission here, `stays` cannot be deleted, nor can its two ancestors.
     zk.ok("acl set /t/closed world:anyone:ra");
 
     let removed = zk.run("rm -r /t");
@@ -284,6 +286,7 @@ fn ephemeral_nodes_are_not_copied() {
     let _owner = zk.hold_ephemeral("/t/e");
 
     let copied = zk.run("cp -r /t /u");
+    // The omitted node has advanced the counter of `/t`, which the export would warn about.
     let exported = zk.run("export --no-counters /t");
 
     assert_eq!(copied.code, Some(0));
@@ -322,6 +325,7 @@ fn access_control_lists_are_exported_when_asked_for() {
         zk.ok("create /t/a --acl world:anyone:ra");
 
         let exported = zk.ok("export --acl /t");
+        // By default, an import applies the ACLs in the file.
         zk.run_with_stdin("import /u", exported.clone()).ok();
         zk.run_with_stdin("import --acl /w", exported.clone()).ok();
         zk.run_with_stdin("import --no-acl /v", exported.clone()).ok();

@@ -31,8 +31,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Longer than any test.
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// The shortest time from a put to its delivery. It takes one round trip each for the watch event,
-/// listing the queue, the claim, and reading the item.
+/// The shortest time from a put to its delivery. Requests arrive at once, and everything that the
+/// server sends takes a whole `ROUND_TRIP`. The worker waits for four such messages: the watch
+/// event, and the replies to listing the queue, claiming the item and reading it.
 const MIN_LATENCY: Duration = ROUND_TRIP.saturating_mul(4);
 
 /// The longest that a worker waits before it claims an item.
@@ -177,12 +178,12 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     }
 }
 
-/// An ack deletes an item, which fires the worker's own watch. The worker finds no new item, so its
-/// back-off grows.
+/// An ack deletes an item, which fires the worker's own watch. The worker lists the queue in vain,
+/// and each such listing increases its back-off, to limit how often it lists.
 ///
-/// A worker with competitors sleeps for its back-off after the next event, which delays the item. A
-/// worker that has never lost a claim sleeps first, and then waits for the event. Here, that sleep
-/// is over when the new item arrives.
+/// Competing workers sleep for their back-off after an event, so that they do not all react at
+/// once. A worker that has never lost a claim has no need for that, and sleeps before it waits for
+/// the event. Here, that sleep is over when the new item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -194,8 +195,8 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     }
     fleet.start_worker(queue, Worker::ENDLESS_JOBS);
 
-    // Acknowledge items while the worker waits for a new one. One item stays claimed, so that the
-    // server does not delete the parent nodes as empty containers.
+    // Acknowledge items while the worker waits for a new one. One item stays claimed. Otherwise the
+    // server would delete the empty parent containers, and recreating them would affect the timing.
     for delivery in deliveries.drain(1..) {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
         sleep_secs(1).await;
@@ -210,7 +211,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     let mut longest = Duration::ZERO;
 
     // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
-    // starts. Meanwhile, 24 items arrive at even intervals, to sample the latency.
+    // starts. Meanwhile, items sample the latency about every 200 ms, which makes 24 per step.
     for old in fleet.add_workers(10, Worker::INSTANT_JOBS).await {
         longest = longest.max(fleet.put_and_measure_latency(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());
@@ -277,7 +278,8 @@ async fn tasks_of_one_queue_with_long_jobs_take_turns() {
     fleet.establish_winner().await;
 
     // Each item occupies one of the 30 tasks for good, so no winner claims again and nothing is
-    // acknowledged. The random back-offs alone must keep the claims to a few for each item.
+    // acknowledged. The random back-offs alone must limit the claims. The ideal is 1 per item, and
+    // without back-offs the average would be about 15. A bound of 4 allows for some collisions.
     assert!(fleet.transactions_per_item(28, SECOND).await <= 4);
     // After 1 + 28 items, one task is left. The last item has to wait for its back-off.
     assert!(fleet.put_and_measure_latency(1, SECOND).await <= MAX_BACKOFF + MIN_LATENCY);
@@ -289,7 +291,7 @@ async fn tasks_of_one_queue_with_long_jobs_take_turns() {
 async fn polling_workers_keep_their_backoff() {
     let mut fleet = Fleet::without_workers().await;
     fleet.add_workers(50, Worker::POLLING).await;
-    // A warm-up, in which the losers build up their back-off.
+    // Like `establish_winner`, but at this test's interval: the losers build up their back-off.
     fleet.put_and_measure_latency(2, SECOND * 2).await;
 
     let transactions = fleet.transactions_per_item(5, SECOND * 2).await;
@@ -368,6 +370,7 @@ async fn waiting_workers_take_no_room_below_a_quota() {
     fleet.add_workers(20, Worker::INSTANT_JOBS).await;
     // Five nodes suffice for the queue's parent nodes, one item and its claim, but not for a node
     // per worker.
+    // This is ZooKeeper's quota format, including the odd `=;`. A limit of -1 means none.
     let limits = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=5";
     fleet.producer.create("/zookeeper/quota/q/zookeeper_limits", limits).parents().await.unwrap();
     fleet.producer.create("/zookeeper/quota/q/zookeeper_stats", b"").await.unwrap();

@@ -7,9 +7,9 @@
 //! leads to a read of each new child. A resync repeats this after events may have been missed. Its
 //! reads *block* it: the cache is stale until all of them are answered.
 //!
-//! If `/old` is deleted while `/new` is still being read, the mirror [delays](super::removals) the
-//! removal and hides new nodes, so that callers see both changes at once. An answer can thus end a
-//! resync or a delay.
+//! If `/new` replaces `/old`, callers must not see a cache with neither. So while reads that may
+//! add a node are pending, the mirror [delays](super::removals) removals and hides new nodes. The
+//! last of those answers reveals both changes at once.
 
 use std::sync::Arc;
 
@@ -22,7 +22,10 @@ use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
     /// Applies the result of a read, and then either forgets the read or queues it again.
-    /// A read is *outdated* if the node may have changed since it was sent.
+    ///
+    /// `pending` says what was asked. Each read in flight also has a [`SentRead`], which says what
+    /// has happened since. It is *outdated* if the node may have changed. Its answer is still the
+    /// newest known state, so it is applied before the read is resent.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
@@ -39,24 +42,26 @@ impl Mirror {
         if sent.is_outdated {
             self.pending_reads.requeue(&pending);
         } else {
-            // The read stays if it was queued again, or still blocks the resync.
+            // The read stays if `apply_answer` has queued it again, or if it blocks the resync.
             self.pending_reads.remove_if_done(&pending);
         }
     }
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // Make the retry block the resync, so that the cache is stale until it is answered. A
-            // lost read needs no such step, because the reconnect starts a resync anyway.
+            // The server is overloaded, so the cache falls behind. A blocking read marks it as
+            // stale, even if no resync was running. After a lost read, the reconnect does that.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         }
+        // The step above may have reopened the resync, which delayed removals must then join.
         self.update_removals();
         // This does nothing if the read was queued above.
         self.pending_reads.requeue(pending);
     }
 
+    /// Applies the delayed removals whose wait is over.
     fn update_removals(&mut self) {
-        // Removals that are delayed during a resync are part of that resync.
+        // A resync must not end while the cache still shows nodes that it knows are deleted.
         if !self.pending_reads.has_all_resync_replies() {
             self.removals.block_resync_until_applied();
         }
@@ -77,11 +82,11 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // After a deletion event, the cache answers its own read without asking the server. If
-            // another event has followed, the node may have been recreated.
+            // A deletion event is queued like a read, so that no earlier reply can bring the node
+            // back. It gets `Absent` without a request. After a further event, the node may exist.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
-            // The cache expected no change, so it read only the `Stat`. If that differs, the retry
-            // fetches the data.
+            // The cache expected no change, so it read only the `Stat`. An expectation lasts for
+            // one attempt, so if the `Stat` differs, the retry fetches the data.
             (Answer::Node(node), Expected::Unchanged) => {
                 self.nodes.get(&pending.path).is_some_and(|stored| stored.matches_stat(&node.stat))
             }
@@ -96,8 +101,9 @@ impl Mirror {
                 self.clear_error(path);
                 let changes_before = self.changed.len();
                 self.apply_node(path, node, sent);
-                // Data that callers can now see may refer to a new node that is still hidden.
-                if self.changed.len() > changes_before {
+                let has_visible_change = self.changed.len() > changes_before;
+                // The new data may refer to a hidden node, so show those nodes early.
+                if has_visible_change {
                     self.show_new_nodes();
                 }
             }
@@ -105,13 +111,14 @@ impl Mirror {
                 self.clear_error(path);
                 self.apply_child_list(path, &names, stat.as_ref(), sent);
             }
-            // The `exists` on a missing root has found it after all, so load it.
+            // The `exists` that `apply_absence` queued for a missing root has found it, so load it.
             Answer::Present => self.pending_reads.queue_follow_up(path.clone(), self.first_read_kind(path), sent),
             Answer::Absent => {
                 self.clear_error(path);
                 self.apply_absence(path, pending.read_kind, sent);
             }
             Answer::Refused(error) => self.apply_refusal(path, error, sent),
+            // `is_conclusive` has ruled this out.
             Answer::Lost => {}
         }
     }
@@ -126,6 +133,7 @@ impl Mirror {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }
         if before != Some(error) {
+            // The cache compares this counter to notice that its errors have changed.
             self.errors_version += 1;
         }
     }

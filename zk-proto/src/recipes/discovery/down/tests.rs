@@ -1,4 +1,6 @@
-//! Unit tests of `recipes::discovery::down`.
+//! Tests the error counts with which service discovery skips failing instances.
+//!
+//! By default, an instance is *down* while it has two errors within a window of 30 s.
 
 use super::*;
 
@@ -6,6 +8,8 @@ fn at(seconds: u64) -> Instant {
     Instant::ORIGIN + Duration::from_secs(seconds)
 }
 
+/// Identifies an instance by its node's name and creation zxid. A service that registers again
+/// under the same name gets another zxid, and so counts as a new instance.
 fn instance(created: i64) -> Identity {
     ("id".to_string(), Zxid(created))
 }
@@ -20,6 +24,7 @@ fn errors_count_together_within_the_window_and_for_the_same_instance() {
     errors.add(instance(1), at(29), &policy);
     assert!(errors.is_down(&instance(1), at(29), &policy));
     assert!(!errors.is_down(&instance(2), at(29), &policy), "this instance has registered again");
+    // The error at 0 s leaves the window at 30 s.
     assert!(!errors.is_down(&instance(1), at(30), &policy), "the first one is too old");
     errors.add(instance(1), at(31), &policy);
     // The error at 29 s leaves the window at 59 s.
@@ -36,7 +41,7 @@ fn the_number_of_kept_errors_is_bounded() {
         errors.add(instance(1), at(second), &policy);
         errors.add(instance(i64::try_from(second).unwrap() + 2), at(second), &policy);
     }
-    // What remains is instance 1 and the 30 instances of the 30 s window, with at most two
-    // errors each.
+    // What remains is instance 1 and the 30 instances of the 30 s window. Two errors suffice to
+    // mark an instance as down, so no more are kept for each.
     assert!(errors.0.len() <= 31 && errors.0.values().all(|errors| errors.len() <= 2), "{}", errors.0.len());
 }

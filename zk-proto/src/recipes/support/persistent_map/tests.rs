@@ -51,7 +51,7 @@ fn random_changes_match_a_btree_map_and_do_not_affect_copies() {
 }
 
 #[test]
-fn a_change_of_a_large_map_copies_no_list() {
+fn changing_a_large_map_does_not_copy_its_list() {
     let mut map: PersistentMap<u64> = (0..50_000).map(|key| (format!("{key:05}").into(), key)).collect();
     let copy = map.clone();
 

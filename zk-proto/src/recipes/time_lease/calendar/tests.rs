@@ -49,7 +49,7 @@ fn every_day_of_four_centuries_is_written_as_by_jiff_and_read_back() {
 
 #[test]
 fn a_lease_ends_at_a_whole_second_within_the_supported_years() {
-    // A lease of 0.2 s that starts at 5.9 s ends at 6.1 s, which is rounded down.
+    // A lease of 0.2 s that starts at 5.9 s ends at 6.1 s. The format has no place for the 0.1 s.
     assert_eq!(lease_end(at(5) + Duration::from_millis(900), Duration::from_millis(200)), at(6));
     // An endless lease is capped, so that its year still has four digits.
     assert_eq!(parse(&format(lease_end(at(5), Duration::MAX))), Some(at(END_OF_9999)));
@@ -73,7 +73,7 @@ fn invalid_times_are_refused() {
         "2001-01-01 00:00:00",
         "2001-01-01T00:00:00.5",
         "+001-01-01T00:00:00",
-        // The first digit is not ASCII.
+        // The first character is a digit, but takes three bytes and is not ASCII.
         "２00-01-01T00:00:00",
     ] {
         assert_eq!(parse(text), None, "{text}");

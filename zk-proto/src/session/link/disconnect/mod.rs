@@ -26,10 +26,9 @@ const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
 impl<T, W: Clone> Session<T, W> {
     /// Ends the current link. Then either ends the session, or prepares the next dial.
     pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
-        let is_cut_off = matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_));
-        let closed_during_handshake = is_cut_off && matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
         let Some((_, server)) = self.phase.link() else { return };
         let server = server.clone();
+        let closed_during_handshake = self.is_handshake_closed_by_peer(&cause);
 
         // These steps read the link's phase, so they precede `go_offline`, which replaces it. A
         // *late write* is an unanswered one that the old server may still apply.
@@ -38,18 +37,18 @@ impl<T, W: Clone> Session<T, W> {
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // A local session (see `local_session`) is known only to the server that created it. So
-        // the client remembers that server, and returns to it once if another one reports an early
-        // expiry. If that dial fails, the expiry stands.
+        // Only one server knows a local session (see `local_session`). So if another reports an
+        // expiry before the timeout has passed, the client redials its last server once. If that
+        // redial is what has just failed, the expiry stands.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
         let left_on_purpose = cause == DisconnectReason::Left;
         let backoff = self.backoff_after(&cause);
-        // `None` dials as soon as the time is next passed in. `self.now` may be outdated, because
-        // calls such as `set_servers` take no time argument.
-        let until = if left_on_purpose { None } else { Some(self.now + backoff) };
-        self.go_offline(until, &server, cause);
+        // `None` skips the back-off, and dials when the driver next reports the time. Dialling here
+        // could use a stale `self.now`, because calls such as `set_servers` pass no `now`.
+        let redial_at = if left_on_purpose { None } else { Some(self.now + backoff) };
+        self.go_offline(redial_at, &server, cause);
 
         if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
@@ -58,43 +57,54 @@ impl<T, W: Clone> Session<T, W> {
             return self.end(End::Expired);
         }
 
-        // Servers that keep closing handshakes may have no quorum, or be behind the session.
+        // A server closes handshakes if it has no quorum, or an older zxid than the session. After
+        // a series of them, a probe finds out which.
         if closed_during_handshake {
             self.record_closed_handshake(server);
         } else {
             self.closed_handshakes = None;
         }
-        if left_on_purpose {
-            return;
+        if !left_on_purpose {
+            self.dial_or_probe(backoff);
         }
+    }
+
+    fn is_handshake_closed_by_peer(&self, cause: &DisconnectReason) -> bool {
+        let awaits_connect_response = matches!(self.phase, Phase::Handshake { sent: Some(_), .. });
+        awaits_connect_response && matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_))
+    }
+
+    fn dial_or_probe(&mut self, backoff: Duration) {
         if backoff.is_zero() {
             self.dial();
         } else {
-            // Use the pause to ask a server whether it has a leader.
+            // Use the pause to diagnose the outage: ask a server whether it has a leader.
             self.probe_server_status();
         }
     }
 
-    /// A closing session normally ends with its link. But if it has left the link on purpose, as
-    /// after an unsupported operation, it first sends the remaining requests on the next one.
-    /// It also reconnects if it may leave ephemeral nodes or unanswered writes behind.
+    /// A closing session normally ends with its link. It reconnects if it has left the link on
+    /// purpose with requests still queued, or if it may have ephemeral nodes or unanswered writes.
     fn is_done_closing(&self, left_on_purpose: bool) -> bool {
         let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
         self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close()
     }
 
-    /// Returns the delay before the next dial, and records whether all servers have now failed.
+    /// Returns the delay before the next dial. Also records whether all servers have now failed,
+    /// which ends a fail-fast connect.
     fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
-        // A single host name may stand for several servers, one for each address.
+        // `rotation` is the server list. A host name in it may stand for several addresses.
         let dials_per_round = self.rotation.len().max(self.phase.address_count());
         if *cause != DisconnectReason::Left && self.dials as usize >= dials_per_round {
             self.has_failed_round = true;
         }
+        // Endless failed logins would keep the session and its locks alive. They get a pause that
+        // lets it expire.
         self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_among(dials_per_round))
     }
 
-    /// The back-off grows with `dials`, the number of dials since the last stable link. A link that
-    /// ends in a protocol violation does not count as stable.
+    /// The back-off grows with `dials`, the number of dials since the last stable link. A protocol
+    /// violation may recur on each link, so it never resets the back-off.
     fn reset_backoff_if_stable(&mut self, cause: &DisconnectReason) {
         let Phase::Ready(ready) = &self.phase else { return };
         let was_stable = ready.has_replied && self.now.saturating_since(ready.since) >= STABLE_LINK_AGE;
@@ -108,12 +118,14 @@ impl<T, W: Clone> Session<T, W> {
         if let Phase::Ready(ready) = old {
             self.stats.links_lost += 1;
             self.stats.note_outage_start(self.now);
+            // Remember which operations this server supports.
             self.capabilities.note(&ready.server, ready.learnt(), self.now);
             self.suspend(*ready, cause);
         } else {
             // An unreachable server may come back with a newer release.
             self.capabilities.forget(server);
             self.stats.links_failed += 1;
+            // Dials can fail indefinitely, so these events must not pile up.
             if self.events.len() < self.config.limits.events {
                 self.events.push_back(Event::LinkFailed { server: server.clone(), cause });
             }
@@ -133,6 +145,7 @@ impl<T, W: Clone> Session<T, W> {
                 last_confirmed: self.liveness.confirmed().unwrap_or(now),
                 timeout: self.timeout(),
                 server_count: self.rotation.len(),
+                // `history` fills in the rest as it learns more.
                 delivery: None,
                 is_server_silent: false,
                 is_outage_over: false,
@@ -143,7 +156,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records whether the server has timed out, which affects the next attempts at it.
+    /// Records whether the server has timed out, and at which stage of connecting (`stalled_at`).
+    /// Silent servers get a smaller share of the time that is left for reconnecting.
     fn record_silence(&mut self, cause: &DisconnectReason) {
         let is_silent = *cause == DisconnectReason::Silence;
         self.stalled_at = if is_silent { self.phase.stage() } else { None };
@@ -157,10 +171,11 @@ impl<T, W: Clone> Session<T, W> {
         // Watches not yet restored may have missed changes. The next `setWatches` must ask
         // for those too, although other replies may have advanced `last_zxid`.
         let unrestored_since = self.unrestored_since(&ready);
-        if let Some(watches) = self.watches.existing() {
-            watches.link_lost(unrestored_since);
+        if let Some(registry) = self.watches.existing() {
+            registry.link_lost(unrestored_since);
         }
-        // Stop any status probe, and the `Resync` events: the next link starts those anew.
+        // Stop any status probe, and the `Resync` events that tell persistent watches of a gap. The
+        // next link starts those anew.
         self.probe = None;
         self.resync = None;
         // An oversized request or reply may have caused the disconnect, and would do so again. So
@@ -180,6 +195,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Leaves the link for another server. An established link is only marked here: `leave_if_idle`
     /// drops it when all requests in flight are answered.
     pub(in crate::session) fn leave(&mut self) {
+        // A closing session needs this link for `closeSession`.
         if self.closing.is_some() {
             return;
         }

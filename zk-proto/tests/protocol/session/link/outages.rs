@@ -8,8 +8,9 @@
 //! or four times as long.
 //!
 //! As expiry nears, the client shortens both back-offs and attempts, so that two more rounds fit
-//! into the remaining time. With 6 s left, a round starts about every 3 s. This interval stops
-//! shrinking at a twentieth of the session timeout: 500 ms for a timeout of 10 s.
+//! into its *budget*. That is the remaining time, minus a reserve of a sixteenth of the session
+//! timeout for clock differences and delays. With 6 s of 10 s left, the budget is 5.4 s, and rounds
+//! start at most 2.7 s apart. This interval stops shrinking at a twentieth of the timeout (500 ms).
 //!
 //! Tests with an `Outage` simulate all servers. With a `Pair`, the test plays the server step by
 //! step. A *link* is one connection. `sized(a, b)` is `a` in a quick test run, and `b` if
@@ -77,7 +78,8 @@ impl Outage {
         client
     }
 
-    /// Returns when a client is connected again. All three times count from its last heartbeat.
+    /// Simulates the outage for one client, and returns the time of its reconnect. The result,
+    /// `disconnected_at` and `outage_end` are all measured from the client's last heartbeat.
     fn reconnect_time(&self, seed: u32, disconnected_at: Duration, outage_end: Duration) -> Duration {
         let mut client = self.connected(seed);
         let last_heartbeat = client.now;
@@ -159,9 +161,9 @@ impl Client<'_> {
     }
 }
 
-/// The shortest interval between rounds is chosen to meet this goal: two such intervals fit
-/// into a tenth of the timeout. Dead servers cannot use up that time, because all silent servers
-/// together get only one server's share of it.
+/// Near expiry, rounds are a twentieth of the timeout apart, so two fit into the last tenth. Silent
+/// and unreachable servers cannot use up that tenth: once they have timed out, their attempts
+/// together get only as much time as one attempt at a responsive server.
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
     use Behavior::{Silent, Unreachable};
@@ -244,7 +246,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     //
     // * After 1 s, the back-off has grown to 800 ms.
     // * After 4 s, it has reached its maximum of 2 s.
-    // * After 7 s, it is cut to about 1.2 s: half of the 3 s left, after a reserve of 625 ms.
+    // * After 7 s, it is cut to about 1.2 s, half of the budget (3 s minus the reserve of 625 ms).
     // * After 60 s, it is 2 s again. Only a restarted ensemble would still have the session.
     for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let outage_end = Duration::from_secs(outage_secs);
@@ -290,9 +292,9 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
 
 #[test]
 fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
-    // The ensemble keeps old sessions for one timeout, however long it was down. So the client must
-    // start a round every half timeout, even if its configured back-off (60 s) is far longer. The
-    // bound of three quarters adds a margin to that half.
+    // After a restart, the ensemble keeps old sessions for one more timeout, however long it was
+    // down. To get two chances in that time, the client starts a round every half timeout, even if
+    // its configured back-off (60 s) is far longer. The bound of three quarters adds a margin.
     for timeout_ms in [2_000, 4_000, 10_000] {
         let mut outage = Outage::new("a,b,c", timeout_ms);
         outage.configure = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
@@ -321,6 +323,8 @@ fn a_configured_back_off_of_zero_is_respected() {
     }
 
     assert_eq!(client.now, Instant::ORIGIN);
+
+    // The test must therefore advance the clock itself. The client then reconnects without delay.
     client.now = Instant::ORIGIN + outage_end;
     client.run_until_connected(client.now);
     assert_eq!(client.now, Instant::ORIGIN + outage_end);
@@ -329,7 +333,8 @@ fn a_configured_back_off_of_zero_is_respected() {
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
     // A running client keeps its attempts short while it may still save its session, so they fail
-    // at a slow server. That may cost it up to one session timeout (30 s) more than a new client.
+    // at a slow server. It may therefore need up to one session timeout longer than a new client. A
+    // `Pair` has a session timeout of 30 s.
     //
     // Each case has the server list, and the servers' delay in seconds. An attempt gets up to 7.5,
     // 15 or 30 s, depending on the round, so only the longest is enough for these delays.

@@ -12,7 +12,7 @@
 
 use super::*;
 
-const GUID: &str = "3be498f4-e420-4aaa-bb40-031367eba665";
+const UUID: &str = "3be498f4-e420-4aaa-bb40-031367eba665";
 
 const FORMATS: [NameFormat; 8] = [
     NameFormat::Native,
@@ -57,7 +57,7 @@ fn names_match_those_of_other_clients() {
         Case { name_format: NameFormat::Id, label: Label::Id("my_id"), name: "queue-|my_id|0000000007" },
     ];
     for Case { name_format, label, name } in cases {
-        assert_eq!(name_format.prefix(label, GUID) + "0000000007", name);
+        assert_eq!(name_format.prefix(label, UUID) + "0000000007", name);
         let entry = name_format.parse(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
         assert_eq!((entry.label, Some(entry.number)), (label, Number::parse("0000000007")));
     }
@@ -84,7 +84,7 @@ fn labels_are_defaulted_clamped_or_escaped_to_suit_the_format() {
         Case { name_format: NameFormat::Simple, label: Label::Rank(7), expected: Label::Nothing },
     ];
     for Case { name_format, label, expected } in cases {
-        let name = name_format.prefix(label, GUID) + "0000000007";
+        let name = name_format.prefix(label, UUID) + "0000000007";
         assert_eq!(name_format.parse(&name).map(|entry| entry.label), Some(expected), "{name}");
     }
 }
@@ -131,7 +131,7 @@ fn names_in_other_formats_are_not_entries() {
 
 #[test]
 fn lower_priorities_and_earlier_times_come_first() {
-    let named = |name_format: NameFormat, rank, number| name_format.prefix(Label::Rank(rank), GUID) + number;
+    let named = |name_format: NameFormat, rank, number| name_format.prefix(Label::Rank(rank), UUID) + number;
     for name_format in [NameFormat::NativePriority, NameFormat::CuratorPriority] {
         let ranks = [i64::from(i32::MIN), -1, 0, 5, i64::from(i32::MAX)];
         let expected: Vec<_> = ranks.iter().map(|rank| named(name_format, *rank, "0000000003")).collect();
@@ -152,7 +152,8 @@ fn lower_priorities_and_earlier_times_come_first() {
 fn a_counter_past_its_end_sorts_after_earlier_numbers() {
     let names = ["qn--2147483648", "qn-2147483647", "qn-2147483646"];
     let order: Vec<_> = NameFormat::Simple.parse_sorted(names.into_iter()).iter().map(|entry| entry.name).collect();
-    // `i32::MAX` and the wrapped, negative number both mean that the counter is exhausted. They
-    // compare as equal, and so keep the order of the input.
+    // The server's counter is an `i32`. From `i32::MAX` on, a number no longer shows which node
+    // came first. So it and the wrapped, negative number compare as equal, and keep the input
+    // order.
     assert_eq!(order, ["qn-2147483646", "qn--2147483648", "qn-2147483647"]);
 }
