@@ -49,38 +49,44 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
 
-        // More than one if the session has *bundled* several reads into a `multiRead`.
         let request_count = usize::from(oldest.requests_in_frame);
         let op = oldest.op;
         let promised_size = oldest.promised_size;
-        self.fail_callers_unless_resent(&header, request_count, len);
+
+        // The session may have *bundled* several reads into a `multiRead`. Each result alone may
+        // fit the limit, so the reads are resent one by one. That is not allowed if a later request
+        // is in flight: the reads must not see its effect.
+        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
+        // An error in the header takes precedence over `ReplyTooLarge`.
+        if header.err == ErrorCode::Ok && !will_resend {
+            self.fail_oldest_as_too_large(request_count, len);
+        }
 
         // Bundling relies on the result sizes that callers promise (`submit_small`), and stops
         // trusting a promise that was broken. At least one result is as large as the average.
         let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / request_count;
         self.check_promised_size(op, promised_size, average_size);
-        // Remove the entries from `in_flight`. Their callers have already failed, get the header's
-        // error, or wait for a resend, so none of them needs the body.
-        self.handle_server_message(&header, Bytes::new())?;
+        self.handle_reply_without_body(&header, len)?;
+        Ok(self.begin_skipping(input, len))
+    }
+
+    /// Passes an empty body to the usual reply handler, which removes the requests from `in_flight`
+    /// and reports any error in `header`. For a bundle, the missing results trigger the resend.
+    fn handle_reply_without_body(&mut self, header: &ReplyHeader, len: usize) -> Result<(), Violation> {
+        self.handle_server_message(header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
             // Flow control must count the real size, not the empty body.
             ready.window.add_reply_bytes(len);
         }
-        Ok(self.begin_skipping(input, len))
+        Ok(())
     }
 
     /// Fails the oldest `request_count` requests with `ReplyTooLarge`. Their entries stay in flight
     /// without a caller, because `handle_server_message` still has to match the reply to them.
-    fn fail_callers_unless_resent(&mut self, header: &ReplyHeader, request_count: usize, len: usize) {
+    fn fail_oldest_as_too_large(&mut self, request_count: usize, len: usize) {
         let Phase::Ready(ready) = &mut self.phase else { return };
-        // A bundle's results may each fit the limit, so its reads are resent one by one. That is
-        // not allowed if a later request is in flight: the reads must not see its effect.
-        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
-        // An error in the header takes precedence: `handle_server_message` reports it.
-        if header.err == ErrorCode::Ok && !will_resend {
-            let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
-            abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
-        }
+        let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
+        abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
     }
 
     #[cold]
@@ -89,6 +95,7 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(watch) = request.watch {
             self.watches.get_or_create().give_up(watch);
         }
+        // There is no tag if no caller waits for the reply.
         if let Some(tag) = request.tag {
             let error = RequestError::ReplyTooLarge { bytes, limit: self.config.limits.receive_frame_bytes };
             self.stats.failed(request.op, error);
@@ -104,7 +111,7 @@ impl<T, W: Clone> Session<T, W> {
             return Skipped::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // Restart the read timeout now, and again when the part count exceeds `frame_parts`.
+            // Restart the read timeout, and remember how many parts have arrived so far.
             contact.handle_frame_progress(self.now);
             ready.frame_parts = parts_skipped;
             ready.skipping = Some(Box::new(skipping));
@@ -114,8 +121,10 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<T> Ready<T> {
-    /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many of its
-    /// parts have arrived or, if it has ended, how many parts of the next frame.
+    /// Discards the newly arrived bytes of the reply that is being skipped.
+    ///
+    /// The read timeout follows whichever frame is still arriving: this reply or, once it has
+    /// ended, the next frame. Returns how many parts of that frame have arrived.
     #[cold]
     pub(super) fn continue_skipping(
         &mut self,

@@ -16,7 +16,7 @@ use crate::hosts::{Rotation, Servers};
 
 #[test]
 fn clients_of_removed_servers_fill_up_the_kept_ones_and_the_rest_go_to_added_ones() {
-    // Each row has the probability that such a client tries an added server first.
+    // Each row has the probability that a client whose server was removed tries an added one first.
     let table = [
         // The list does not shrink, so the kept servers already have their share of the clients.
         (ListSizes { old: 3, new: 5, kept: 2 }, 1.0),
@@ -27,9 +27,9 @@ fn clients_of_removed_servers_fill_up_the_kept_ones_and_the_rest_go_to_added_one
         (ListSizes { old: 9, new: 6, kept: 6 }, 0.0),
         // No server is kept.
         (ListSizes { old: 9, new: 6, kept: 0 }, 1.0),
-        // Of 18 clients, 12 lose their server. The three added servers need 3 clients each.
+        // Take 18 clients: 12 lose their server, and the three added servers need 3 each.
         (ListSizes { old: 9, new: 6, kept: 3 }, 9.0 / 12.0),
-        // Of 20 clients, 12 lose their server. The two added servers need 5 clients each.
+        // Take 20 clients: 12 lose their server, and the two added servers need 5 each.
         (ListSizes { old: 5, new: 4, kept: 2 }, 10.0 / 12.0),
     ];
 
@@ -77,7 +77,8 @@ fn load_is_balanced_after_several_lists_without_a_dial_in_between() {
         for list in [0..7, 2..9, 0..12, 3..8, 5..11] {
             must_move |= rotation.replace(&hosts(list), rng);
         }
-        // Dial only now, after all five lists. `assert_balanced` needs each client on a server.
+        // Dial only now, after all five lists. A client that was told to move has no current server
+        // until it dials, and `assert_balanced` needs each client on a server.
         if must_move || rotation.current().is_none() {
             rotation.next(rng);
             rotation.note_connected();
@@ -107,6 +108,8 @@ struct Clients {
 }
 
 impl Clients {
+    /// With this many clients, the tolerance of `assert_balanced` is at most about 12 % of a
+    /// server's share.
     const SIZE: usize = 12_000;
 
     fn new(list: Servers) -> Self {

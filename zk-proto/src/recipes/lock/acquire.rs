@@ -55,6 +55,7 @@ impl LockGuard {
         // No node that `naming` counts as blocking may be ahead of this one.
         let holder_limit = Some(HolderLimit::from(naming));
         let mut guard = Self::start_tracking(acquired, holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
+        // For `remaining_sequence`, which applies only to a lock's queue.
         guard.number = sequence_number;
         guard.log_acquired();
         guard
@@ -70,18 +71,21 @@ impl LockGuard {
     }
 
     /// Guards the node of an election's leader. Unlike other guards, it is held again if a session
-    /// that was presumed lost turns out to have survived.
+    /// that was presumed lost turns out to have survived. The election does its own logging.
     pub(crate) fn for_election(acquired: Acquired, naming: NamingRules) -> Self {
-        // A candidate leads only once a read has shown that its node still exists. `watch` is set
-        // if the acquire made that read. Otherwise the guard is in doubt until the task makes it.
+        // For a lock, it is enough that the node was listed first. A leader also needs a read that
+        // shows that its session owns the node (CURATOR-696).
         let status = match acquired.watch {
+            // The acquire made such a read when it set this watch.
             Some(_) => LockStatus::Held,
+            // The task has yet to read the node, so the guard is not valid beyond the present.
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
         };
         Self::start_tracking(acquired, Some(naming.into()), status, AfterPresumedLoss::Recover)
     }
 
-    /// Creates the guard and spawns its task. `status` is what the acquire's last reply showed.
+    /// Creates the guard and spawns its task. The guard starts with `status` if the session is
+    /// still connected and known to be alive.
     fn start_tracking(
         Acquired { own, watch }: Acquired,
         holder_limit: Option<HolderLimit>,
@@ -103,18 +107,18 @@ impl LockGuard {
 /// Brings the result of an acquire up to date. The program may have polled the acquire long after
 /// its last reply, and the connection or the session may have ended in between.
 ///
-/// `watch` is set if the acquire has read and watched its own node. It saves the task its first
-/// read, so it is returned unless the session may have expired.
+/// `watch` is set if the acquire has read and watched its own node. Returning it lets the task skip
+/// its first read.
 fn initial_state(
     own: &OwnNode,
     watch: Option<OwnWatch>,
     mut status: LockStatus,
     policy: AfterPresumedLoss,
 ) -> (SharedState, Option<OwnWatch>) {
-    // Replies confirm that the session is alive. After too long without one, it may have expired.
-    // That is a *lapse*, which the client records so that its guards report a loss.
+    // Replies *confirm* that the session is alive. After too long without one, it may have expired.
     let may_have_expired = own.client().is_confirmation_too_old();
-    // Records nothing unless a lapse is due.
+    // Such a gap is a *lapse*. The check above uses the time of the driver's last run. This call
+    // checks again with the runtime's clock, and records any lapse for guards to report as a loss.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     let is_disconnected = validity.connection.is_none();
@@ -127,6 +131,7 @@ fn initial_state(
 
     // Another client asks for a release by writing this marker to the node.
     let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
+    // An expiry would have deleted the node, so the task must then read it again.
     let usable_watch = watch.filter(|_| !may_have_expired);
     let state = SharedState {
         status,
@@ -139,7 +144,8 @@ fn initial_state(
         is_abandoned: false,
         loss_reported: LossReported::default(),
         deleter: None,
-        // Only the task sets this.
+        // Left to the task even if `status` is `InDoubt`: when it sets this flag, it also wakes
+        // this client's waiting acquires, so that they can warn if the guard blocks them.
         has_ever_been_in_doubt: false,
         has_warned_of_blocking: false,
         work: WorkState::default(),

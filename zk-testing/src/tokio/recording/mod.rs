@@ -43,6 +43,7 @@ pub(super) enum FailureCause {
     },
     Error(String),
     TimeLimit(Duration),
+    /// The run exceeded this limit: either `STEP_LIMIT` or its limit on fault points.
     StepLimit(usize),
     /// The clients were silent for this much real time.
     Stalled(Duration),
@@ -101,6 +102,7 @@ pub(super) struct Recording {
     /// Outside the mutex, because the panic hook sets it, and a thread may panic with `log` locked.
     cause: OnceLock<FailureCause>,
     failed: Notify,
+    /// Counts steps for the watchdog, which can thus check for progress without locking `log`.
     step_count: AtomicU64,
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
@@ -112,13 +114,14 @@ struct Log {
     steps: Vec<Step>,
     /// The number of fault points that count toward `Recording::fault_point_limit`.
     counted_points: usize,
-    /// The time by which clients have certainly recovered from all faults so far. Until then,
-    /// polling does not count toward the limit.
+    /// A generous bound on when clients have recovered from all faults so far. Until then, polling
+    /// does not count toward `fault_point_limit`.
     recovery_deadline: Duration,
-    /// The faults that take time. Unlike `recovery_deadline`, these serve the run's report.
+    /// The faults that take time, each with a closer estimate of its recovery. They affect no
+    /// limit, and only show whether the test ended before a client had recovered.
     lasting: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
-    processes: Vec<String>,
+    process_names: Vec<String>,
 }
 
 impl Log {
@@ -157,9 +160,11 @@ impl Recording {
         fault_point_limit: usize,
         prints_panics: bool,
     ) -> Arc<Self> {
+        // A plan with an outage may name a first connect, so it needs those points even if the
+        // options exclude outages.
+        let plans_outage = plan.injections.iter().any(|injection| injection.fault == Fault::Outage);
         Arc::new(Self {
-            records_first_connects: explores_outages
-                || plan.injections.iter().any(|injection| injection.fault == Fault::Outage),
+            records_first_connects: explores_outages || plans_outage,
             plan,
             fault_point_limit,
             prints_panics,
@@ -173,6 +178,7 @@ impl Recording {
 
     /// Returns the run that this thread works for.
     pub(super) fn current() -> Option<Arc<Self>> {
+        // `with` would panic if the thread is exiting and has already dropped `CURRENT`.
         CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
     }
 
@@ -236,17 +242,17 @@ impl Recording {
     }
 
     pub(super) fn add_process(&self, name: &str) {
-        self.log().processes.push(name.to_owned());
+        self.log().process_names.push(name.to_owned());
     }
 
     /// Returns a process that has started no client, so that no fault can reach it.
     pub(super) fn clientless_process(&self) -> Option<String> {
         let log = self.log();
         let has_client = |name: &String| log.clients.iter().any(|client| client.process.as_ref() == Some(name));
-        log.processes.iter().find(|name| !has_client(name)).cloned()
+        log.process_names.iter().find(|name| !has_client(name)).cloned()
     }
 
-    /// Returns the name of each client's process.
+    /// Returns one entry for each client: the name of its simulated process, if it runs in one.
     pub(super) fn processes(&self) -> Vec<Option<String>> {
         self.log().clients.iter().map(|client| client.process.clone()).collect()
     }
@@ -305,6 +311,7 @@ impl Recording {
         let mut log = self.log();
         let last_request = &mut log.client_mut(client).last_request;
         let (kind, description) = match op {
+            // Authentication normally belongs to the handshake, and has no fault points of its own.
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
                 // Each idle period is one fault point, at its first heartbeat. A heartbeat at the
@@ -385,7 +392,9 @@ impl Recording {
     /// run's steps, which leaves room for those requests.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
         let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
-        let is_test_setup = context.is_fault_exempt && self.plan.injections.is_empty();
+        // `explore` begins with a run without faults.
+        let is_first_run = self.plan.injections.is_empty();
+        let is_test_setup = context.is_fault_exempt && is_first_run;
         !is_waiting_for_recovery && !is_test_setup
     }
 

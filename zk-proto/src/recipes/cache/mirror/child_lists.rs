@@ -13,11 +13,11 @@ use super::{
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of `path`. `stat` is the parent's. A cache with a recursive watch can
-    /// list without it, so that the read can be batched.
+    /// Applies the child list of `path`. `stat` is the parent's. A cache with a recursive watch may
+    /// omit `stat` to batch its reads: a `multiRead` returns child lists without a `Stat`.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a resync (a reread of the tree) has followed the request, another list
-        // will follow. This one is still useful if it is known to belong to the right parent.
+        // will follow. This one is still useful if its `czxid` shows whether `path` was recreated.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
         let is_parent_new = match (self.nodes.get(path), stat) {
             (None, _) => true,
@@ -28,14 +28,16 @@ impl Mirror {
             (Some(_), None) => return,
         };
         if is_parent_new {
-            // A parent is stored before its children. A `ChildrenCache` hides its root from
-            // callers, so there the `Stat` is enough.
-            let Some(root_stat) = stat.filter(|_| self.scope.is_hidden_root(path)) else {
-                // Discard the list. The children are listed again once the parent is read.
-                self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
-                return;
-            };
-            self.store_hidden_root(root_stat);
+            // A parent must be stored before its children.
+            match stat {
+                // A `ChildrenCache` hides its root, and so can store it without reading its data.
+                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
+                _ => {
+                    // Discard the list. The children are listed again once the parent is read.
+                    self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
+                    return;
+                }
+            }
         }
         if is_list_current {
             self.mark_listed(path, stat);
@@ -55,8 +57,8 @@ impl Mirror {
         let Some(stored) = self.nodes.get_mut(path) else { return };
         stored.list.mark_applied(stat, self.pending_reads.resync_id());
         if let Some(stat) = stat {
-            // The list proves that this ACL allows reading. A later check that finds another
-            // `aversion` reads the node again.
+            // The listing succeeded, so this version of the node's ACL allows reading. If a later
+            // `exists` shows another version, the cache rereads the node to test its permission.
             stored.acl_version = stat.aversion;
         }
     }
@@ -66,14 +68,14 @@ impl Mirror {
     fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
-        let before: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
+        let sorted_stored: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
         // One buffer holds the path of each child in turn. It starts as `path` with a trailing `/`.
         let mut child = DescendantRange::of(path).from;
         let prefix_len = child.len();
         for name in &names {
             child.truncate(prefix_len);
             child.push_str(name);
-            let is_new = before.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
+            let is_new = sorted_stored.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
             // A listed child was recreated if its parent was, or if it was seen deleted earlier.
             let needs_read = is_new || is_parent_new || self.removals.contains(&child);
             // The parent is in the cache's scope, so only the child has to be tested.
@@ -81,7 +83,7 @@ impl Mirror {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);
             }
         }
-        for child in before.iter().filter(|child| names.binary_search(&path::name(child)).is_err()) {
+        for child in sorted_stored.iter().filter(|child| names.binary_search(&path::name(child)).is_err()) {
             self.remove_after_additions(child);
         }
     }

@@ -1,6 +1,7 @@
 //! Stores a node that a cache has read, and decides whether to list its children.
 //!
-//! Each *resync*, a reread of the tree, checks a child list once. Watches then keep it current.
+//! Each *resync*, a reread of the tree, checks a child list once. Watches then keep it current. The
+//! cache's *scope* (root, depth and filters) says which nodes it reads and shows.
 //!
 //! A cache [delays removals](super::removals) while it reads new nodes, and hides those nodes
 //! meanwhile. So if `/new` replaces `/old`, callers see both changes in one step.
@@ -44,7 +45,8 @@ impl Mirror {
                 let mut is_visible = self.scope.shows(path);
                 // Hiding a recreated node would make a visible path disappear.
                 if is_visible && !replaces_visible_node {
-                    is_visible = !self.removals.hide_if_waiting(path);
+                    let waits_for_removals = self.removals.hide_if_waiting(path);
+                    is_visible = !waits_for_removals;
                 }
                 if is_visible {
                     self.changed.push(path.clone());
@@ -68,7 +70,8 @@ impl Mirror {
         }
         match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
             ChildList::UpToDate => {}
-            // Fast path: a new node has no stored children to remove, whatever the scope.
+            // Fast path: a new node has no stored children for `apply_child_list` to remove. This
+            // reads and removes nothing, so it needs no scope check.
             ChildList::Empty if is_new => {
                 // If the node may have changed since `sent`, it is reread, and that reply decides.
                 if !sent.is_outdated {
@@ -82,6 +85,7 @@ impl Mirror {
             }
             ChildList::NeedsRead => {
                 if self.scope.includes_children_of(path) {
+                    // The list may arrive without a `Stat`, so keep this one's child counters.
                     stored.list.mark_outdated(&stat);
                     self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
                 }
@@ -102,15 +106,19 @@ enum ChildList {
 impl ChildList {
     fn of(stored: &StoredNode, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
         let is_listed = stored.list.checked_in_resync == resync_id;
-        // A recursive watch reports each child's creation and deletion, so one listing is enough.
+        // A recursive watch names each created or deleted child, so one listing is enough, and the
+        // `Stat` adds nothing to it.
         if is_listed && watch_mode == WatchMode::Recursive {
             return Self::UpToDate;
         }
-        // Only a listing sets a one-shot child watch, so even an empty list must be read.
-        if watch_mode != WatchMode::Recursive && !stored.list.is_watched {
-            return Self::NeedsRead;
+        if watch_mode == WatchMode::Recursive {
+            return if stat.num_children == 0 { Self::Empty } else { Self::NeedsRead };
         }
-        if stat.num_children == 0 {
+        if !stored.list.is_watched {
+            // Only a listing sets a one-shot child watch, so even an empty list must be read.
+            Self::NeedsRead
+        } else if stat.num_children == 0 {
+            // One-shot events name no child, so use this `Stat` as a newer, empty list.
             Self::Empty
         } else if is_listed {
             Self::UpToDate

@@ -21,13 +21,18 @@ fn numbers_are_read_as_the_server_writes_them() {
         ("0000000000", Some(0)),
         ("2147483647", Some(i32::MAX)),
         ("-2147483648", Some(i32::MIN)),
+        // Above `i32::MAX`.
         ("2147483648", None),
+        // Nine and eleven digits.
         ("000000001", None),
         ("00000000001", None),
+        // The minus sign takes the place of a padding zero, if there is one.
         ("-1000000000", Some(-1_000_000_000)),
         ("-999999999", Some(-999_999_999)),
         ("-000000007", Some(-7)),
+        // One zero too many.
         ("-0000000007", None),
+        // Malformed.
         ("+000000001", None),
         ("", None),
         ("-", None),
@@ -111,12 +116,13 @@ fn numbers_stay_in_order_after_the_counter_wraps() {
 /// Even since 3.6, concurrent creates overflow the counter briefly. Nodes may then be numbered
 /// `MAX`, `MIN`, `MIN + 1`, and `MAX` again, so these numbers do not show which came first.
 #[test]
-fn the_maximum_and_numbers_just_past_the_wrap_are_equal() {
+fn the_maximum_and_numbers_just_past_the_wrap_are_tied() {
     let names = ["a#2147483646", "b#-2147483648", "c#2147483647", "d#-2147483647", "e#-2140000000"];
     assert_eq!(place("a#2147483646", contenders(&names)), Place::First);
     assert_eq!(place("b#-2147483648", contenders(&names)), Place::Tied(vec!["c#2147483647", "d#-2147483647"]));
     assert_eq!(place("c#2147483647", contenders(&names)), Place::Tied(vec!["b#-2147483648", "d#-2147483647"]));
     assert_eq!(nearest_lower(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
+    // `e` is millions past the wrap, so it follows the tie, and may wait for any node of it.
     assert!(matches!(
         place("e#-2140000000", contenders(&names)),
         Place::After("b#-2147483648" | "c#2147483647" | "d#-2147483647")
@@ -132,12 +138,14 @@ fn a_successor_comes_before_all_waiters_of_the_node_it_replaces() {
         [(7, 7), (i32::MAX - 1, i32::MAX - 1), (i32::MAX, i32::MAX - 1), (i32::MIN, i32::MAX - 1)]
     {
         assert_eq!(Number::new(number).for_successor(), Number::new(successor));
-        let names = [format!("new#{}", Number::new(successor)), format!("behind#{}", Number::new(i32::MAX))];
-        let names = [names[0].as_str(), names[1].as_str()];
-        assert_eq!(place(names[1], contenders(&names)), Place::After(names[0]), "{number}");
+        let successor_name = format!("new#{}", Number::new(successor));
+        let waiter_name = format!("behind#{}", Number::new(i32::MAX));
+        let names = [successor_name.as_str(), waiter_name.as_str()];
+        assert_eq!(place(&waiter_name, contenders(&names)), Place::After(successor_name.as_str()), "{number}");
     }
 }
 
+/// `remaining` is how many more sequence numbers the parent's counter can assign.
 #[test]
 fn remaining_counts_up_to_the_maximum() {
     // `i32::MIN` is just past the wrap, so the counter is exhausted there too.
@@ -150,8 +158,9 @@ fn remaining_counts_up_to_the_maximum() {
 fn the_nodes_with_the_lowest_number_come_first() {
     assert_eq!(lowest_numbered(contenders(&["stranger"])), [""; 0]);
     assert_eq!(lowest_numbered(contenders(&["c#0000000007", "stranger", "b#0000000005"])), ["b#0000000005"]);
+    // `MAX - 1` comes before `MIN`, which is past the wrap.
     assert_eq!(lowest_numbered(contenders(&["new#-2147483648", "old#2147483646"])), ["old#2147483646"]);
-    // Numbers around the end of the counter are equal.
+    // But `MAX` is tied with `MIN`, and with another `MAX`.
     assert_eq!(
         lowest_numbered(contenders(&["new#-2147483648", "old#2147483647"])),
         ["new#-2147483648", "old#2147483647"]

@@ -1,4 +1,5 @@
-//! Unit tests of `sasl::digest_md5::directives`.
+//! Tests the parser of DIGEST-MD5 messages, which are lists of *directives* such as
+//! `name=value,name="value"` (RFC 2831).
 
 use alloc::{format, vec};
 
@@ -19,7 +20,8 @@ fn whitespace_quotes_and_empty_elements_are_accepted() {
         ("a=b", vec![pair("a", "b")]),
         ("a=b,c=\"d\"", vec![pair("a", "b"), pair("c", "d")]),
         (" a = b , , c=\"d,e=f\" ,", vec![pair("a", "b"), pair("c", "d,e=f")]),
-        (r#"a="\"\\,x\y""#, vec![pair("a", "\"\\,xy")]),
+        // Within quotes, a backslash is dropped, and the next character is taken literally.
+        (r#"a="\"\\,x\y""#, vec![pair("a", r#""\,xy"#)]),
         ("a=\"\"", vec![pair("a", "")]),
         ("realm=\"é\"", vec![pair("realm", "é")]),
     ];
@@ -30,14 +32,20 @@ fn whitespace_quotes_and_empty_elements_are_accepted() {
 
 #[test]
 fn malformed_lists_are_rejected() {
-    for text in ["a", "=b", "a=", "a=b c", "a=\"b", "a=\"b\\", "a=\"b\"c", "a b=c", "é=c", "a=b;c=d", "\0"] {
+    let missing_name_or_value = ["a", "=b", "a="];
+    let missing_comma = ["a=b c", "a=\"b\"c", "a=b;c=d"];
+    let unclosed_quote = ["a=\"b", "a=\"b\\"];
+    let invalid_name = ["a b=c", "é=c", "\0"];
+    for text in missing_name_or_value.into_iter().chain(missing_comma).chain(unclosed_quote).chain(invalid_name) {
         assert_eq!(parsed(text), Err(Malformed), "{text}");
     }
+    // Well-formed, but the name and quotes take it over the size limit.
     assert_eq!(parsed(&format!("a=\"{}\"", "x".repeat(LIMIT_BYTES))), Err(Malformed));
 }
 
 #[test]
 fn once_rejects_a_duplicate_name() {
+    // Names ignore case, so `A` duplicates `a`.
     let directives = Directives::parse(b"a=1,b=2,A=3").unwrap();
     assert_eq!(directives.once("a"), Err(Malformed));
     assert_eq!(directives.once("b"), Ok(Some(&b"2"[..])));

@@ -1,7 +1,8 @@
 //! The time limits for connecting: `link_timeout` for one attempt with a server, and
 //! `address_timeout` for one of the addresses that a server's name resolves to.
 //!
-//! A *round* is one attempt with each server. Rounds are numbered from 0.
+//! A *round* is one attempt with each server. Rounds are numbered from 0. Unless `link_timeout` is
+//! configured, it is a share of the session timeout (`timeout_secs`).
 
 use super::*;
 
@@ -43,8 +44,11 @@ fn each_server_gets_a_share_of_the_timeout_within_bounds() {
             "{timeout_secs} s, {servers} servers"
         );
     }
+}
 
-    // A configured limit of zero is raised to 1 ms, so that no attempt times out as it begins.
+#[test]
+fn a_configured_limit_is_never_zero() {
+    // Zero is raised to 1 ms, so that no attempt times out as it begins.
     let config = Config { link_timeout: Some(Duration::ZERO), ..config() };
     let servers = 3;
     assert_eq!(link_timeout(&config, seconds(30), servers, FIRST_ROUND), Duration::from_millis(1), "time must pass");
@@ -66,7 +70,7 @@ fn some_later_rounds_give_slow_servers_more_time() {
     assert_eq!(limits(2, 1), [500, 1_000, 500, 5_000, 500, 1_000], "long enough for a name server that is dead");
     assert_eq!(limits(10, 20), [1_000, 2_000, 1_000, 5_000, 1_000, 2_000]);
 
-    // A configured limit is never extended.
+    // Later rounds do not extend a configured limit.
     let configured = Duration::from_secs(2);
     let config = Config { link_timeout: Some(configured), ..config() };
     let servers = 3;
@@ -79,6 +83,7 @@ fn some_later_rounds_give_slow_servers_more_time() {
 
 #[test]
 fn a_silent_address_is_given_up_soon_if_there_is_another() {
+    // `dials` includes the current dial, so it starts at 1.
     let limit = |addresses, dials| address_timeout(addresses, dials).map(|limit| limit.as_millis());
     // With fewer than two addresses, there is no other one to try, and so no limit.
     assert_eq!([limit(0, 1), limit(1, 1)], [None; 2]);

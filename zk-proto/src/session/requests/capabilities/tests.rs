@@ -14,7 +14,8 @@
 
 use super::*;
 
-/// A server that is known to support no optional operation, and no recursive watches.
+/// A server that is known to support nothing optional, so no operation is still `unproven`. That
+/// includes recursive watches, for which an `OpSet` has a 13th bit.
 const OLD: Capabilities = Capabilities { unsupported: OpSet::ALL_WITH_RECURSIVE, unproven: OpSet::EMPTY };
 
 #[test]
@@ -62,22 +63,25 @@ fn optional_operations_are_sorted_by_release_and_match_the_watch_mask() {
 /// The server may have been upgraded in the meantime.
 #[test]
 fn a_servers_capabilities_are_forgotten_after_a_while() {
-    let old = Server::new("old", 1);
-    let other = Server::new("other", 1);
+    let server = Server::new("old", 2181);
+    let other = Server::new("other", 2181);
     let mut cache = CapabilityCache::default();
     let at = Instant::ORIGIN + Duration::from_secs(5);
-    cache.note(&old, OLD, at);
+    cache.note(&server, OLD, at);
 
-    assert_eq!(cache.recall(&old, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
-    assert_eq!(cache.recall(&old, at + CACHE_LIFETIME), Capabilities::UNKNOWN);
+    assert_eq!(cache.recall(&server, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
+    assert_eq!(cache.recall(&server, at + CACHE_LIFETIME), Capabilities::UNKNOWN);
     assert_eq!(cache.recall(&other, at), Capabilities::UNKNOWN);
-    cache.forget(&old);
-    assert_eq!(cache.recall(&old, at), Capabilities::UNKNOWN);
+
+    // An entry can also be removed before its lifetime is over.
+    cache.forget(&server);
+    assert_eq!(cache.recall(&server, at), Capabilities::UNKNOWN);
 }
 
 #[test]
 fn the_number_of_remembered_servers_is_bounded() {
     let mut cache = CapabilityCache::default();
+    // Any count above `MAX_CACHED_SERVERS`, which is 32, would do.
     for port in 1..=100 {
         cache.note(&Server::new("zk", port), OLD, Instant::ORIGIN);
     }

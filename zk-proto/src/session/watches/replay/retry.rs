@@ -5,12 +5,12 @@
 //! flight are answered while the frame's watches are not set. Two anomalies are thus unavoidable:
 //!
 //! * A reply can show a change before the event for that change arrives.
-//! * If such a request reads and watches `/a`, and the frame also names `/a`, the new watch can
-//!   fire for a change that the read has already shown.
+//! * Suppose such a request reads and watches `/a`, and the frame also names `/a`. The frame asks
+//!   for all changes since the disconnect, so the new watch can fire for one that the read showed.
 //!
-//! Persistent watches miss all changes until the resend. So they get a `Resync` event, which tells
-//! the caller to reread its nodes, although they already got one at the reconnect. The event comes
-//! before the replies to the requests in flight. The rereads are sent after the resent frame.
+//! Persistent watches miss all changes until the resend. So they get another `Resync` event, as at
+//! the reconnect, before any reply can show a missed change. It tells the caller to reread its
+//! nodes. Those reads queue behind the resent frame, so no change falls between read and watch.
 
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
@@ -29,8 +29,8 @@ use crate::{
 pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
-    /// Stores a throttled `setWatches` for a resend. There are three kinds, and despite its name, a
-    /// `ReplayFrame` can hold any of them:
+    /// Stores a throttled `setWatches` for a resend. The session sends three kinds, and stores each
+    /// as a `ReplayFrame`:
     ///
     /// * `SetWatches` is part of the replay.
     /// * `SetWatch` restores a single one-shot watch that the server has lost.
@@ -42,8 +42,8 @@ impl<T, W: Clone> Session<T, W> {
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
-        let is_replay_newly_throttled = is_part_of_replay && !throttled.has_replay_frame();
-        if is_replay_newly_throttled {
+        let was_replay_already_throttled = throttled.has_replay_frame();
+        if is_part_of_replay && !was_replay_already_throttled {
             // Only the replay carries persistent watches. `resync` is the index of the next watch
             // to get a `Resync` event, so rewind it, once for each back-off.
             let first_index = 0;
@@ -52,7 +52,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
-        // Send nothing until the back-off is over and all requests in flight are answered.
+        // Send only pings until the back-off is over and all requests in flight are answered. Those
+        // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
     }
@@ -69,8 +70,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Each `setWatches` asks for the changes since some zxid. Returns the oldest such zxid among
     /// those that have not succeeded on this link, if there are any.
     ///
-    /// Other replies may have advanced `last_zxid` while those watches were not set. The next
-    /// replay has to start from the returned zxid, or they would miss the changes in between.
+    /// The next replay must start there. If a frame since zxid 5 was throttled and another reply
+    /// raised `last_zxid` to 9, a replay since 9 would miss the changes 6 to 9.
     pub(in crate::session) fn unrestored_since(&self, ready: &Ready<T>) -> Option<Zxid> {
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => ready.zxid_if_set_watches(internal),
