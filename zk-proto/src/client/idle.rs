@@ -1,12 +1,18 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! A simulated day has tens of thousands of heartbeats and *rechecks*, in which a recipe reads a
-//! watched node's `Stat` in case an ACL has hidden an event. Running them all takes seconds in a
-//! debug build. So the cluster suspends rechecks until an ACL denies reads, and skips heartbeats
-//! while the driver sleeps.
+//! An idle client sends three kinds of requests on timers:
 //!
-//! The cluster must also recognize periodic requests, to inject no faults there: a fault at the
-//! last one would leave a test no time to recover.
+//! * Heartbeats.
+//! * *Rechecks* (also `check` in names). A server sends no events for a node that the client may
+//!   not read, so a recipe polls its watched node with `exists`.
+//! * The `sync` with which the holder of a guard, such as a lock, confirms its session.
+//!
+//! A simulated day has tens of thousands of them, which take seconds in a debug build. So the
+//! cluster suspends rechecks and syncs until an ACL denies reads. It also lets the driver sleep
+//! through heartbeats, and afterwards treats them as sent and answered.
+//!
+//! When the cluster injects faults, it must recognize these requests and spare them. They continue
+//! until a test ends, so a fault could come too late for the client to recover.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -20,15 +26,15 @@ pub struct Idling(pub(super) Weak<Shared>);
 
 /// The state of a client whose driver sleeps through heartbeats.
 pub(crate) struct SkippedHeartbeats {
-    /// The driver's clock, from which callers update the client's time while the driver sleeps.
+    /// The driver's clock. The sleeping driver does not update the client's time, so each task that
+    /// locks the state does, in [`ClientState::count_skipped_heartbeats`].
     clock: Arc<dyn Fn() -> Instant + Send + Sync>,
-    /// The number of heartbeats skipped so far.
+    /// The number of heartbeats that those tasks have counted so far.
     count: u64,
 }
 
 impl Idling {
-    /// Suspends the rechecks if `suspend` is true, and resumes them if it is false. Does the same
-    /// for the periodic `sync` that a client sends while it has a guard, such as a lock.
+    /// Suspends rechecks and syncs if `suspend` is true, and resumes them if it is false.
     pub fn hold_rechecks(&self, suspend: bool) {
         let Some(shared) = self.0.upgrade() else { return };
         shared.with(|state, wakes| {
@@ -41,7 +47,8 @@ impl Idling {
         });
     }
 
-    /// Makes recipes record their rechecks, which look like any other `exists` on the wire.
+    /// Makes recipes record their rechecks for [`take_check`](Self::take_check). On the wire, a
+    /// recheck looks like any other `exists`.
     pub fn note_checks(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.lock().rechecks_in_flight = Some(Vec::new());
@@ -85,10 +92,10 @@ impl Idling {
     pub fn resume_heartbeats(&self, now: Instant) -> Option<(u64, Instant)> {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
-        let already_counted = state.skipped_heartbeats.take()?.count;
-        // The session treats the heartbeats that were due by `now` as sent and answered.
-        let (count, last_sent) = state.session.skip_heartbeats(now);
-        Some((already_counted + count, last_sent))
+        let counted_by_tasks = state.skipped_heartbeats.take()?.count;
+        // The session's `skip_heartbeats` looks back: it accounts for those that were due by `now`.
+        let (newly_counted, last_sent) = state.session.skip_heartbeats(now);
+        Some((counted_by_tasks + newly_counted, last_sent))
     }
 }
 

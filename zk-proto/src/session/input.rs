@@ -1,8 +1,9 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! A server must time out if it is silent, but also if it only trickles bytes. So `contact` keeps
-//! two timestamps: when any bytes last arrived, and when the current frame last made *progress*.
-//! Progress is the arrival of another whole *part*: 16 KiB, or 1/256 of the frame if that is more.
+//! A server must time out if it is silent, but also if it only trickles bytes. So the session keeps
+//! two timestamps in a `Contact`: when any bytes last arrived, and when the current frame last made
+//! *progress*. Progress is the arrival of another *part* of 16 KiB. Huge frames have larger parts,
+//! so that no frame can restart the timeout more than about 256 times.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -15,14 +16,14 @@ use super::{
         auth, handshake,
         phase::{Phase, Ready},
     },
-    requests::oversize::{self, Skipped, parts},
+    requests::oversize::{self, Skipped, parts as count_parts},
 };
 use crate::wire::{Decoder, FrameError, reserve_frame, split_frame};
 
 pub(super) const LENGTH_FIELD_BYTES: usize = 4;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Takes whole frames off the front of `input`, as long as there is room for their events.
+    /// Takes whole frames off the front of `input`, as long as the event queue has room.
     pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
         self.handle_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
@@ -80,7 +81,7 @@ impl<T, W: Clone> Session<T, W> {
         contact.handle_bytes(now);
 
         let parts_received = if ready.skipping.is_none() {
-            parts(input)
+            count_parts(input)
         } else {
             ready.continue_skipping(input, contact, &mut self.stats)
         };
@@ -98,6 +99,7 @@ impl<T, W: Clone> Session<T, W> {
     fn split_next_frame(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         let limit = self.config.limits.receive_frame_bytes;
         match &mut self.phase {
+            // The pool recycles the memory of large replies. Earlier phases have only small frames.
             Phase::Ready(ready) => {
                 let limit = ready.frame_limit(input, limit);
                 match ready.buffer_pool.split_frame(input, limit) {
@@ -127,9 +129,9 @@ impl<T, W: Clone> Session<T, W> {
             // While a reply is skipped, `input` is empty although the frame has not ended.
             if ready.skipping.is_none() {
                 if has_taken_frame {
-                    // What is left belongs to the next frame, whose timeout starts now.
+                    // Any remaining bytes begin the next frame, whose timeout starts now.
                     contact.handle_frame_progress(self.now);
-                    ready.frame_parts = parts(input);
+                    ready.frame_parts = count_parts(input);
                 }
                 if input.is_empty() {
                     contact.handle_frame_end();

@@ -13,15 +13,18 @@
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`, whose
 //! session timeout is 10 s. Counted from the lost write, a stall goes like this:
 //!
-//! * At 2 s, the client abandons its handshake with the stalled server, and reconnects.
-//! * At 10 s, [`with_late_write`] ends the stall, and the write arrives.
+//! * At 0 s, the connection breaks. The client dials the stalled server again, which holds back
+//!   that handshake too.
+//! * At 2 s, the client abandons the handshake, and resumes its session on a new connection.
+//! * At 10 s, [`with_late_write`] ends the stall. The old handshake moves the session back to the
+//!   stalled server, so the leader accepts the write from there.
 //! * At 12 s, calls stop waiting for the write. That is the default `late_write_wait`.
 
 use smol::future::FutureExt;
 
 use crate::prelude::*;
 
-/// Runs `work`, whose first `op` request is applied 10 s late. Then allows a minute for cleanup.
+/// Runs `work`, whose first `op` request arrives 10 s late. Then allows a minute for cleanup.
 async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output = T>) -> T {
     env.disconnect_at_next(op, Lost::RequestUntilStallEnds);
     let stall = async {
@@ -55,6 +58,8 @@ async fn hand_over(env: &TestEnv, held: LockGuard) -> LockGuard {
     next
 }
 
+/// `release` waits out the stall instead of resending its delete. So the late delete removes our
+/// own node, before the name is reused.
 #[test]
 fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
     run_with_short_session(async |env| {
@@ -66,6 +71,8 @@ fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
     });
 }
 
+/// A holder's transaction checks that the lock's node exists, and the next holder's node of the
+/// same name would pass that check. So `release` waits until the transaction can no longer arrive.
 #[test]
 fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
     run_with_short_session(async |env| {
@@ -106,7 +113,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         run_with_short_session(async |env| {
             let lock = if reuses_names { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
-            // Once a connection has lasted a second, the client replaces it without a back-off.
+            // Keep back-offs out of the measurement. There is none if the lost connection has
+            // lasted at least a second.
             env.sleep_ms(2_000).await;
             env.disconnect_at_next(OpCode::Delete, loss);
 
@@ -119,7 +127,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
 }
 
 /// A worker reserves an item with a *claim* node, which `nack` deletes. If the late delete removed
-/// the next worker's claim, that worker could not acknowledge the item.
+/// the next worker's claim, that worker could not acknowledge the item. So `nack` keeps the claim
+/// until the stall is over.
 #[test]
 fn a_late_nack_leaves_the_next_claim_alone() {
     run_with_short_session(async |env| {
@@ -134,6 +143,8 @@ fn a_late_nack_leaves_the_next_claim_alone() {
     });
 }
 
+/// A late create would undo the next `remove`, and a late delete the next `set`. So each of our
+/// calls returns only after the stall, and the other client's change comes last.
 #[test]
 fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
     run_with_short_session(async |env| {
@@ -170,13 +181,15 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             let enter_and_leave = async |barrier: &DoubleBarrier| {
                 // 5 s leave enough time for the reconnect, which takes 2 s.
                 let guard = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
-                if !drops_guard {
+                if drops_guard {
+                    drop(guard);
+                } else {
                     guard.leave().await.unwrap();
                 }
             };
             let stall_end = env.now() + SECOND * 10;
 
-            let entered_alone = with_late_write(&env, OpCode::Create2, async {
+            let second_round_guard = with_late_write(&env, OpCode::Create2, async {
                 zip(enter_and_leave(&ours), enter_and_leave(&theirs)).await;
                 let first_round_end = env.zxid();
                 // Wait until the stalled create of our member node arrives.
@@ -184,8 +197,10 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 // Wait until the first round's member nodes are gone, or `theirs` would join that
                 // round. A node from the late create would be newer, and would not prolong this
                 // wait. `ready` is not a member: it marks the barrier as open.
-                let is_of_first_round =
-                    |name: &String| name != "ready" && env.czxid(&format!("/b/{name}")) <= Some(first_round_end);
+                let is_of_first_round = |name: &String| {
+                    let created = env.czxid(&format!("/b/{name}")).unwrap();
+                    name != "ready" && created <= first_round_end
+                };
                 while env.children("/b").iter().any(is_of_first_round) {
                     env.sleep_ms(10).await;
                 }
@@ -194,7 +209,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             .await;
 
             // The barrier needs two members, so `theirs` has timed out.
-            assert!(entered_alone.is_none(), "dropped: {drops_guard}");
+            assert!(second_round_guard.is_none(), "dropped: {drops_guard}");
         });
     }
 }
@@ -213,10 +228,11 @@ fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
     });
 }
 
+/// `proclaim` sets the data of the leader's node. It first waits until the previous call's write
+/// can no longer arrive, even if that call was cancelled. So "ready" is written last.
 #[test]
 fn a_late_proclamation_does_not_replace_the_next_one() {
-    // `proclaim` sets the data of the leader's node. The reconnect takes 2 s, so a limit of 1 s
-    // ends the first call early.
+    // The reconnect takes 2 s, so a limit of 1 s cancels the first call.
     for (limit, is_in_time) in [(SECOND, false), (SECOND * 5, true)] {
         run_with_short_session(async |env| {
             let leader = LeaderLatch::new(&env.client, "/e").unwrap().campaign();
@@ -234,6 +250,7 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
 }
 
 /// A `KeptNode` creates its node in a background task, and maintains it until `remove` is called.
+/// After that, the client still deletes any node that a late create makes.
 #[test]
 fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
@@ -245,7 +262,7 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
                 // Reset the sequence counter, so that a late sequential create would get the name
-                // of the node that was just removed.
+                // of the node that was just removed. The cleanup must not spare that name.
                 env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
@@ -255,13 +272,14 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     }
 }
 
+/// An exactly-once update creates a *marker* node below `/x-ops`, in one transaction with its
+/// write. If that transaction stalls, the client creates the marker itself before it retries. The
+/// late transaction then fails with `NodeExists`, although `/x` is free again.
 #[test]
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
     for has_marker_parent in [false, true] {
         run_with_short_session(async |env| {
-            // With its write, an exactly-once update creates a marker node below `/x-ops`. After a
-            // lost reply, the marker shows whether the write was applied.
-            // The late transaction must not recreate `/x`, whether or not `/x-ops` existed before.
+            // Without `/x-ops`, the client has to create that parent too.
             if has_marker_parent {
                 env.other_client.create("/x-ops", b"").await.unwrap();
             }
@@ -282,10 +300,12 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
 
 #[test]
 fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
-    // An exactly-once update creates a marker node in the same transaction as its write. To make a
-    // stalled transaction fail, the client creates that marker itself. This create gets `fault`:
-    // * If it is throttled, the late transaction succeeds, and must not be retried.
-    // * If only its reply is lost, the late transaction fails, and must be retried.
+    // As above, the client tries to block the stalled transaction by creating its marker. Here,
+    // that create gets `fault`:
+    // * If the create is throttled, the late transaction makes the marker and adds 1. The client
+    //   must not add again.
+    // * If only the create's reply is lost, the marker exists, and the late transaction fails. The
+    //   client must retry the addition.
     for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Disconnect(Lost::Reply)] {
         run_with_short_session(async |env| {
             env.other_client.create("/n-ops", b"").await.unwrap();
@@ -308,8 +328,9 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
     }
 }
 
-/// Retrying a versioned `setData` is safe: the new version makes the late write fail. A create or
-/// delete has no such protection, so its outcome stays unknown.
+/// Retrying a versioned `setData` is safe: the new version makes the late write fail. But a late
+/// create could succeed once the node is deleted again, and a late delete once it is recreated. So
+/// `update` retries neither, and reports an unknown outcome.
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
@@ -364,8 +385,8 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         client.create("/d", b"").await.unwrap();
         let barrier = Barrier::new(client, "/b").unwrap();
         let double = DoubleBarrier::new(client, "/d", 1).unwrap();
-        // `Barrier::set` is not tested below. Its node does not show which client created it, so
-        // the call cannot tell that its own write was applied.
+        // This only prepares `remove`. `set` itself always waits after a stall: its node does not
+        // show which client created it, so the call cannot tell that its own write was applied.
         barrier.set().await.unwrap();
         let calls = [
             (OpCode::Delete, kept.remove().boxed_local()),
@@ -387,6 +408,8 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
     });
 }
 
+/// `remove` leaves the node in place during the stall. So the successor can create its node only
+/// after the late delete has arrived.
 #[test]
 fn a_late_removal_of_a_kept_node_spares_its_successor() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
@@ -426,8 +449,9 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
-    // After a cancelled join, the client keeps looking for a late `/g/me` to delete. Meanwhile, it
-    // creates that node on purpose, with a plain `create` or a second `join`.
+    // The create of a cancelled join is applied at once, and the client deletes that node after the
+    // reconnect. But it has seen a stall, so it keeps looking for a late `/g/me`. It must spare the
+    // node that it then creates on purpose, with a plain `create` or a second `join`.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();
@@ -438,7 +462,7 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
             env.sleep_ms(100).await;
             drop(cancelled_join);
             let _next = (!is_plain_create).then(join);
-            // At 8 s, the client has reconnected, but still expects late writes (for 12 s).
+            // At 8 s, the first node is deleted, but the client still expects late writes.
             env.sleep_ms(8_000).await;
             if is_plain_create {
                 env.client.create("/g/me", "address").ephemeral().await.unwrap();

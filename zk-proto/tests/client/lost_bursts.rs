@@ -1,13 +1,15 @@
 //! Which writes of a burst fail when the connection is lost, and how `close` counts them.
 //!
-//! A disconnect leaves the outcome of all writes in flight unknown. So the client keeps their
-//! number (the *window*) low for writes that a recipe cannot retry, such as `Queue::put`. The queue
-//! options `exact` and `put_again` enable retries.
+//! A disconnect leaves the outcome of all writes in flight unknown. The *window* limits their
+//! number. It grows as replies arrive, and returns to its minimum when the client is idle. That
+//! minimum is low for writes that a recipe cannot retry, such as `Queue::put`. The queue options
+//! `exact` and `put_again` enable retries.
 //!
 //! A *plain* write is one whose operation the application chooses itself, such as `client.create`.
 //! The application may pipeline writes that depend on each other, such as creates of `/a` and
-//! `/a/b`. So when any write is lost, the oldest unanswered plain write fails, and so do the writes
-//! queued behind it. Writes queued ahead of it are sent on the next connection.
+//! `/a/b`. So when any write is lost, the oldest unanswered plain write fails with it, even
+//! if it was never sent, and so do all writes behind it. Writes queued ahead of it are sent on the
+//! next connection.
 //!
 //! The metric `abandoned_writes` counts the puts and plain writes that the client gives up after
 //! `close` was called: they get no reply, or need a retry that closing prevents.
@@ -30,6 +32,7 @@ async fn prepare_idle_queue(env: &TestEnv) -> Queue {
     // The session learns now which operations its server supports, rather than during the burst.
     env.client.create("/first", b"").await.unwrap();
     env.client.multi().check("/first", None).await.unwrap();
+    // Any idle time that resets the window would do.
     env.sleep_ms(2_000).await;
     Queue::new(&env.client, "/q").unwrap()
 }
@@ -40,6 +43,7 @@ fn inject_at_next_write(env: &TestEnv, fault: Fault) {
 }
 
 /// The server neither applies nor answers that write, or anything after it on the same connection.
+/// The client eventually drops that connection as silent, which is sooner with a short session.
 fn stop_answering_at_next_write(env: &TestEnv) {
     inject_at_next_write(env, Fault::StopAnswering);
 }
@@ -52,6 +56,7 @@ async fn spawn_puts(env: &TestEnv, queue: &Queue, puts: usize) -> Spawned<Result
     tasks
 }
 
+/// Counts the puts that report success. The others return `Put::Unknown`, not an error.
 async fn count_done(puts: Spawned<Result<Put, Error>>) -> usize {
     let mut done = 0;
     for put in puts {
@@ -109,9 +114,10 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
             prepare_idle_queue(&env).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
             env.limit_replies_per_second(20);
-            // If the parent were unchanged, the recipes could tell that their lost creates had
-            // failed, and retry. So let the first write through, and stall at the second. A missing
-            // node may then have been created and deleted again, and its call has to give up.
+            // The test needs lost creates that the recipes cannot retry. They do retry if `/t` is
+            // unchanged, which proves that no create was applied. So let the first write change
+            // `/t`, and stall at the second. A recipe then cannot tell whether its node was never
+            // created, or was created and deleted again.
             let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
             env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
             let create = |number| create_after_read(env.client.clone(), format!("/t/{number}"), is_transaction);
@@ -136,6 +142,7 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
 
 #[test]
 fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
+    /// The ways to send a plain write.
     #[derive(Clone, Copy, Debug)]
     enum Write {
         Create,
@@ -182,11 +189,11 @@ fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
     run_with_short_session(async |env| {
         let queue = prepare_idle_queue(&env).await;
         stop_answering_at_next_write(&env);
-        let data = env.client.create("/t/data", b"").send();
+        let plain_write = env.client.create("/t/data", b"").send();
 
         let done = count_done(spawn_puts(&env, &queue, 100).await).await;
 
-        assert_eq!(data.await.err(), Some(Error::Lost));
+        assert_eq!(plain_write.await.err(), Some(Error::Lost));
         assert_eq!(done, 0);
         assert_eq!(env.children("/q").len(), 0);
     });

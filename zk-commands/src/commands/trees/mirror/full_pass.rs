@@ -2,7 +2,8 @@
 //! checks the plan, and only then writes.
 //!
 //! In a comparison, the *first* tree is the source, and the *second* is the target. Besides nodes,
-//! the pass copies quotas and [sequence counters](crate::tree::counters).
+//! the pass copies quotas and [sequence counters](crate::tree::counters). With `--follow`, the
+//! command continues to copy changes afterwards, and may run further passes.
 
 use std::io::{self, IsTerminal};
 
@@ -62,26 +63,30 @@ impl MirroredTrees<'_> {
         let (plan, comparison) = self.plan(progress, |_| Ok(()))?;
         let checked = self.check(plan, &comparison)?;
         // Update existing quotas first, because their old limits may be too low for the writes.
-        // Missing quotas can wait until the end. They then cannot reject the temporary children
-        // with which the writes advance a counter.
-        let (changed, missing): (Vec<_>, Vec<_>) = comparison.quotas.iter().partition(|quota| quota.second.is_some());
-        changed.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
+        //
+        // Create missing quotas last. The writes advance a sequence counter by creating and
+        // deleting temporary children, which a quota could reject.
+        let (changed_quotas, missing_quotas): (Vec<_>, Vec<_>) =
+            comparison.quotas.iter().partition(|quota| quota.second.is_some());
+        changed_quotas.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
         checked.write(&self.totals)?;
         if self.args.follow {
             // `--follow` keeps advancing counters, so it never creates the missing quotas.
-            self.note_follow_limitations(missing.len());
+            self.note_follow_limitations(missing_quotas.len());
             return Ok(());
         }
         if comparison.ephemerals > 0 {
             note(format_args!("zk: {} ephemeral nodes were left out", comparison.ephemerals));
         }
-        missing.into_iter().try_for_each(|quota| self.copy_quota(quota))
+        missing_quotas.into_iter().try_for_each(|quota| self.copy_quota(quota))
     }
 
     fn note_follow_limitations(&self, missing_quotas: usize) {
         if self.args.counters.no_counters {
             warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
         }
+        // `warn_once` would not do here: it compares texts, and the count can change between
+        // passes.
         if missing_quotas > 0 && !self.has_noted_quotas.get() {
             self.has_noted_quotas.set(true);
             note(format_args!("zk: {missing_quotas} quotas are left to a run without --follow"));
@@ -157,6 +162,7 @@ impl MirroredTrees<'_> {
         // A node that seems deleted from the source may have moved below an unreadable node, so
         // deleting its copy could lose data.
         if comparison.has_unreadable_nodes {
+            // This always fails.
             self.source.session.failures.refuse_incomplete()?;
         }
         self.check_delete_limit(&plan, comparison)?;
@@ -196,7 +202,8 @@ impl MirroredTrees<'_> {
     ///
     /// * The source and the target may be swapped. So the user, if there is one, must confirm.
     /// * An unset variable may have left `/` as the target, as in `zk mirror /app /$UNSET`. So a
-    ///   subtree never replaces a whole ensemble without a confirmation.
+    ///   subtree replaces a whole ensemble only if the user confirms at the prompt. `--yes` is not
+    ///   enough.
     ///
     /// With `--max-deletes`, the user has said how many deletions are fine, so neither applies.
     fn confirm_deletions(&self, comparison: &Comparison) -> Result<(), Failure> {
@@ -218,17 +225,18 @@ impl MirroredTrees<'_> {
         }
     }
 
-    /// Returns the user's answer, or `None` if no question was asked. That is always so with
-    /// `--yes`, or if standard input is not a terminal.
+    /// Returns the user's answer, or `None` if no question was asked.
     fn ask_about_deletions(&self, facts: &str) -> Result<Option<Answer>, Failure> {
-        // A question would hold up an unattended script. That is worth risking only if the target
-        // looks like the result of an unset variable.
+        // A redirected standard error suggests a script, which a question would hold up. That is
+        // worth risking only if the target looks like the result of an unset variable. What matters
+        // for that is the path as typed, whatever the chroot.
         let seems_unattended = !io::stderr().is_terminal();
         let is_target_suspicious = self.target.path == "/";
         if seems_unattended && !is_target_suspicious {
             return Ok(None);
         }
         let answer_on_timeout = Answer::No;
+        // `confirm` skips the question with `--yes`, or if standard input is not a terminal.
         self.prompt.confirm(facts, answer_on_timeout)
     }
 

@@ -1,9 +1,9 @@
 //! A persistent and a recursive watch on one path.
 //!
 //! A server before 3.9 keeps only the last mode that was set on a path, so a persistent watch would
-//! replace a recursive one. To prevent that, the session requests it as recursive too. That mode
-//! has no `NodeChildrenChanged` events, so the session derives them from the events of the
-//! children.
+//! replace a recursive one. To prevent that, the session requests the persistent watch as recursive
+//! too. That mode has no `NodeChildrenChanged` events, so the session derives them from the events
+//! of the children.
 //!
 //! The server sends no events for children that the session may not read. To notice those too, the
 //! session sets a one-shot child watch. Each time before it sets that watch, it reads the parent's
@@ -60,7 +60,7 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
 }
 
 #[test]
-fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
+fn later_watches_treat_a_persistent_watch_as_recursive_if_it_was_requested_so() {
     let mut pair = connected_to(Before3_9);
     pair.watch(&recursive("/a"), 'r', "tree");
     let tree_request = pair.take_request();
@@ -73,18 +73,21 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
     let sent = pair.take_requests();
+    let [first, second, once] = [&sent[0], &sent[1], &sent[2]];
     // The session now expects the events of the recursive mode for "first". A plain persistent
     // request for "second" would switch the path to the other mode.
-    let modes = [0, 1].map(|index| sent[index].record::<AddWatchRequest>().mode);
+    let modes = [first, second].map(|request| request.record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
     // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
-    assert!(sent[2].record::<GetChildrenRequest>().watch, "a recursive watch cannot stand in for it");
+    assert!(once.record::<GetChildrenRequest>().watch, "a recursive watch cannot stand in for it");
 }
 
 #[test]
 fn a_persistent_watch_that_is_set_as_recursive_also_serves_an_earlier_one() {
     let mut pair = connected_to(Before3_9);
     set_watch(&mut pair, &persistent("/a"), "first");
+    // "tree" only serves to make the session request "second" as recursive. The server refuses
+    // "tree", so it is "second" alone that switches the path's mode.
     pair.watch(&recursive("/a"), 'r', "tree");
     let tree_request = pair.take_request();
     pair.watch(&persistent("/a"), '2', "second");
@@ -101,13 +104,14 @@ fn a_persistent_watch_that_is_set_as_recursive_also_serves_an_earlier_one() {
 
 #[test]
 fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() {
-    // Events have zxids since 3.9. Until the session sees one, it assumes an older server.
+    // The session recognizes 3.9 by the zxid in an event. It has seen no event yet, so it assumes
+    // an older server, and requests "node" as recursive.
     let mut pair = Pair::connected();
     set_watch(&mut pair, &recursive("/a"), "tree");
     set_watch(&mut pair, &persistent("/a"), "node");
 
-    // The session derives a `NodeChildrenChanged` from the first event. A server that also has a
-    // child watch on `/a` sends its own for the same change, which the session must drop.
+    // The session derives a `NodeChildrenChanged` from the first event. The second is what any
+    // one-shot child watch on `/a` would add for the same change, so the session must drop it.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 
@@ -175,6 +179,7 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
 fn answer_with_cversion(pair: &mut Pair, cversion: i32) {
     let read = pair.take_request();
     assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));
+    // Before 3.9, even a one-shot data watch changes the mode of its path.
     assert!(!read.record::<ExistsRequest>().watch, "it would take the place of the recursive one");
     pair.answer(&read, &record(&Stat { cversion, pzxid: Zxid(1), ..Stat::default() }));
     let set = pair.expect_request(OpCode::SetWatches);

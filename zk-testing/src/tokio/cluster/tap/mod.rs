@@ -12,7 +12,8 @@
 //!   nodes stay. It marks the session as unresumable, and the tap makes the reconnect fail.
 //!
 //! The tap also detects a client that polls, such as one that calls `exists` in a loop until a
-//! fault ends. The link delays that client's replies, so that the run stays short.
+//! fault ends. The link delays that client's replies in virtual time, so that far fewer requests
+//! have to be simulated until then.
 
 mod inject;
 
@@ -65,6 +66,7 @@ pub(super) struct Tap {
     id: ConnectionId,
     /// The session that the client has asked for, once it has.
     requested_session: Option<SessionId>,
+    /// [`inject`] uses this as the session timeout until the server has granted one.
     requested_timeout_ms: i32,
     /// `None` until the server has answered the connect request.
     granted: Option<GrantedSession>,
@@ -109,7 +111,7 @@ impl Tap {
     }
 
     /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
-    /// whether there was one.
+    /// `false` if no frame was ready.
     pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
         if self.slow_request.is_some() {
             return self.release_slow_request(server, now);
@@ -186,15 +188,17 @@ impl Tap {
 
     fn request_context(&self, server: &Server, op: OpCode, is_repeated: bool) -> FaultContext {
         let is_write = op.is_write();
-        let is_read = !is_write && !matches!(op, OpCode::Ping | OpCode::Sync);
+        let can_read_stale_data = !is_write && !matches!(op, OpCode::Ping | OpCode::Sync);
         let last_seen = self.peer.fault_state().last_seen_zxid;
         FaultContext {
             is_closing: op == OpCode::CloseSession,
             is_write,
+            // This one includes pings and syncs, since it only serves to recognize a waiting
+            // client.
             is_repeated_read: is_repeated && !is_write,
-            // `Fault::Lagging` needs one change to hide. If there are several, a second run hides
-            // only the newest. So counting up to 2 is enough.
-            unseen_changes: if is_read { count_changes(server, last_seen, 2) } else { 0 },
+            // `Fault::Lagging` has two variants: it hides all unseen changes, or only the newest.
+            // They differ only if there are at least 2, so there is no need to count further.
+            unseen_changes: if can_read_stale_data { count_changes(server, last_seen, 2) } else { 0 },
             ..self.client_context(server)
         }
     }
@@ -223,7 +227,7 @@ impl Tap {
             // the session has expired, but keeps the session and its nodes.
             *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
         }
-        // The recording ignores all but the client's first connect request.
+        // Only a client's first connect request can get a fault. The recording ignores reconnects.
         self.recording.record_first_connect(self.peer.number, self.client_context(server))
     }
 
@@ -301,7 +305,8 @@ impl Tap {
     }
 }
 
-/// Counts the changes to nodes after the transaction `since`, up to `limit`.
+/// Counts the changes to nodes after the transaction `since`, up to `limit`. `Server::news` lists
+/// only those that are recent enough for a lagging server to hide.
 fn count_changes(server: &Server, since: Zxid, limit: usize) -> usize {
     server.news(since).take(limit).count()
 }
