@@ -3,9 +3,11 @@
 //! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
 //! *probe*, which sends a four-letter word to a server.
 //!
-//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A host name may
-//! have several addresses, of which one accepts TCP connections but then stays silent. So the
-//! *address timer* limits the TLS and ZooKeeper handshakes, to leave time for the other addresses.
+//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A server may
+//! accept the TCP connection and then stay silent. If its host name has other addresses to try, the
+//! *address timer* therefore limits the TLS and ZooKeeper handshakes.
+//!
+//! `history` collects facts for [`Session::last_loss`], which explains a lost connection.
 
 use alloc::string::ToString;
 use core::{fmt, time::Duration};
@@ -24,7 +26,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // The limit depends on `dials`, the number of attempts since a link last worked.
+                // For slow servers, the limit doubles once `dials` has covered all addresses.
                 attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -45,12 +47,13 @@ impl<T, W: Clone> Machine for Session<T, W> {
                 // that name counts as a server.
                 let previous_count = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `closed_handshakes` records, by index, the servers that hung up during the
-                // handshake. A different number of addresses invalidates those indices.
+                // `closed_handshakes` serves to detect that all servers are behind our zxid. It
+                // knows them by address index, so a different number of addresses invalidates it.
                 if self.rotation.servers_per_name() != previous_count {
                     self.closed_handshakes = None;
                 }
                 attempt.addresses = addresses;
+                // The address timer runs only in a handshake, not in a lookup or TCP connect.
                 attempt.address_deadline = None;
             }
             Stage::Tls => attempt.start_address_timer(self.now, dials),
@@ -86,6 +89,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_wall_clock(&mut self, wall: Duration, now: Instant) {
         self.advance_time(now);
+        // A jump reveals a suspended host. Only jumps since a server last confirmed the session
+        // can explain a loss.
         self.history.record_wall_clock(wall, self.now, self.liveness.confirmed());
     }
 
@@ -108,6 +113,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     #[inline]
     fn wants_input(&self) -> bool {
+        // Back-pressure: stop reading until the caller has taken some events.
         self.has_event_room()
     }
 
@@ -138,6 +144,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
     fn handle_servers(&mut self, servers: Servers, now: Instant) {
         self.advance_time(now);
         let uses_srv_records = self.service.is_some();
+        // The caller may have passed another service name instead of hosts.
         let is_unresolved = servers.service().is_some();
         if !uses_srv_records || is_unresolved || self.config.servers.is_same_set(&servers) {
             return;
@@ -171,9 +178,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// As [`handle_failure`](Machine::handle_failure), except for an established link. Programs
-    /// expect the reason [`Hangup`](DisconnectReason::Hangup) when such a link is lost, so `error`
-    /// then appears only in the report of `last_loss`.
+    /// Handles a transport error. Programs expect the reason [`Hangup`](DisconnectReason::Hangup)
+    /// when an established link is lost, so `error` then appears only in `last_loss`. For other
+    /// links, this is [`handle_failure`](Machine::handle_failure).
     #[cfg(feature = "client")]
     pub(crate) fn handle_hangup(&mut self, link: LinkId, error: &str, now: Instant) {
         if !matches!(&self.phase, Phase::Ready(ready) if ready.id == link) {

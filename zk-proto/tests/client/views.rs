@@ -6,6 +6,9 @@
 //! A view is *stale* while its cache may have missed changes, as after a disconnect, and *fresh*
 //! otherwise. A *resync* makes it fresh again. `cache.synced()` waits for a fresh view, whereas
 //! `view.synced()` returns the zxid of the last resync.
+//!
+//! An ACL change causes no event, so caches check their nodes periodically. Tests of permissions
+//! run on two server versions, because 3.9 checks the ACL for `exists` and 3.8 does not.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
@@ -21,6 +24,11 @@ async fn create_children(env: &TestEnv, nodes: usize, bytes: usize) {
     env.other_client.multi().create("/t", b"").ops(children).await.unwrap();
 }
 
+/// Gives the caches ample time to receive events and read the changed nodes.
+async fn let_caches_catch_up(env: &TestEnv) {
+    env.wait_for_retries().await;
+}
+
 #[derive(Debug, PartialEq)]
 struct Reads {
     get_data: usize,
@@ -29,11 +37,14 @@ struct Reads {
 
 /// Returns how many `getData` and `exists` a change causes.
 async fn count_reads(env: &TestEnv, change: impl IntoFuture) -> Reads {
-    let data = env.sent_count(OpCode::GetData);
-    let stats = env.sent_count(OpCode::Exists);
+    let get_data_before = env.sent_count(OpCode::GetData);
+    let exists_before = env.sent_count(OpCode::Exists);
     change.await;
     env.sleep_ms(1_000).await;
-    Reads { get_data: env.sent_count(OpCode::GetData) - data, exists: env.sent_count(OpCode::Exists) - stats }
+    Reads {
+        get_data: env.sent_count(OpCode::GetData) - get_data_before,
+        exists: env.sent_count(OpCode::Exists) - exists_before,
+    }
 }
 
 #[test]
@@ -44,8 +55,9 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
         bytes: usize,
         expected: Reads,
     }
-    // One node changes during the outage. The cache compares large nodes by their `Stat`, and
-    // simply rereads those of up to 128 bytes, which is about what an `exists` would cost.
+    // One node changes during the outage. The cache checks a large node with `exists`, and reads
+    // its data only if the `Stat` differs. Up to 128 bytes, that would save little traffic, so it
+    // simply rereads the data.
     let cases = [
         Case { nodes: 20, bytes: 1_000, expected: Reads { get_data: 1, exists: 20 } },
         Case { nodes: 200, bytes: 1_000, expected: Reads { get_data: 1, exists: 200 } },
@@ -61,8 +73,9 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
 
             let counted =
                 count_reads(&env, env.while_disconnected(env.other_client.set_data("/t/1", vec![b'y'; bytes]))).await;
+            // This later change shows that the watches still work after the resync.
             env.other_client.set_data("/t/2", b"watched").await.unwrap();
-            env.wait_for_retries().await;
+            let_caches_catch_up(&env).await;
 
             assert_eq!(counted, expected);
             let data = ["0", "1", "2"].map(|name| cache.get(name).unwrap().data.clone());
@@ -93,6 +106,7 @@ fn a_node_cache_reads_large_data_again_only_if_it_differs() {
     run(async |env| {
         create_children(&env, 1, 1_000).await;
         let cache = NodeCache::new(&env.client, "/t/0").unwrap();
+        // Keep the first view that has the node's data, to compare it after the reconnect.
         let first = cache.when(|view| view.is_initialized().then(|| view.clone())).await.unwrap();
 
         assert_eq!(count_reads(&env, env.drop_connection()).await, Reads { get_data: 0, exists: 1 });
@@ -114,11 +128,11 @@ fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
         let backup = env.backup();
         let first = vec![b'1'; 1_000];
         let second = vec![b'2'; 1_000];
-        // Each write comes from a new client, so the same transactions follow the backup both
-        // times.
+        // Opening a session uses a zxid too. Both writes come from a new client, so that they get
+        // the same zxid.
         let writer = env.new_client();
         let lost = writer.set_data("/t/0", first).await.unwrap();
-        env.wait_for_retries().await;
+        let_caches_catch_up(&env).await;
 
         // The restore keeps the existing clients out until `let_old_clients_reconnect`.
         env.restore(backup);
@@ -241,8 +255,10 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// The *pointer* is the node `current`, whose data names one of its siblings. The writer creates
 /// `v2`, points to it, and deletes `v1`, so on the server the pointer never dangles.
 ///
-/// The cache hides new nodes while it delays a removal, here that of an earlier app's `v1`. But it
-/// shows data updates at once. So the pointer's update must also reveal the hidden `v2`.
+/// A cache delays the removal of a node until it has read the new nodes, which may replace it. It
+/// hides those meanwhile, to show both changes in one step. So `/t/b/v2` can be hidden while the
+/// removal of `/t/a/v1` waits. But data updates are shown at once, so the update of `/t/b/current`
+/// must also reveal `/t/b/v2`.
 #[test]
 fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
     run(async |env| {
@@ -281,8 +297,9 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
-        // The removal of `/t/old` begins to wait because `/t/first` is being read. That read is
-        // answered, but the one of `/t/new` is not.
+        // The cache handles changes in order, so it reads `/t/first` before it turns to the
+        // deletion. By then it has the event for `/t/new`. The removal thus waits for the read of
+        // `/t/new`, which the server never answers.
         env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
         env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
         env.sleep_ms(100).await;
@@ -340,8 +357,9 @@ fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
         let before = cache.synced().await.unwrap();
 
         env.other_client.create("/t/new", b"").await.unwrap();
-        env.wait_for_retries().await;
+        let_caches_catch_up(&env).await;
 
+        // An unchanged zxid shows that there was no resync, so the view was never stale.
         assert_eq!((cache.snapshot().len(), cache.snapshot().synced()), (101, before.synced()));
         assert_eq!(env.server().watches().len(), 1);
     });
@@ -371,7 +389,7 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
         // 1,200 exceed it, so the cache gives up the recursive watch for 60 s.
         assert_eq!(watches_after(1_200, 1_000).await, 151);
         assert_eq!(watches_after(1, 60_000).await, 1);
-        // The second time, it does so for 120 s: they are over after 130 s, but not after 100 s.
+        // The second time, it does so for 120 s. Check after 100 s and after 130 s.
         assert_eq!(watches_after(1_200, 100_000).await, 151, "twice as long");
         assert_eq!(watches_after(1, 30_000).await, 1);
     });

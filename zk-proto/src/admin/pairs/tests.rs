@@ -1,4 +1,5 @@
-//! Unit tests of `admin::pairs`.
+//! Tests `Pairs`, which parses the key-value lines in the answers to `mntr`, `dirs`, `envi` and
+//! `conf`.
 
 use super::*;
 
@@ -20,6 +21,7 @@ fn whole_numbers_of_mntr_are_parsed() {
 
 #[test]
 fn sizes_of_directories_are_pairs_too() {
+    // The answer to `dirs`.
     let pairs = Pairs::parse("datadir_size: 67108880\nlogdir_size: 4\n").unwrap();
 
     assert_eq!(pairs.number("datadir_size"), Some(67_108_880));
@@ -28,6 +30,7 @@ fn sizes_of_directories_are_pairs_too() {
 
 #[test]
 fn headings_are_left_out() {
+    // The answers to `envi` and `conf`, with the headings `Environment:` and `membership: `.
     let environment = Pairs::parse("Environment:\nzookeeper.version=3.8.0\njava.class.path=a=b:c\n").unwrap();
     let configuration =
         Pairs::parse("clientPort=2181\nsecureClientPort=-1\nmembership: \nserver.1=a:1:2:participant\nversion=0\n")

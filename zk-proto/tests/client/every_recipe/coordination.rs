@@ -2,9 +2,9 @@
 //! nodes, groups, service discovery, caches and `follow_ensemble`.
 //!
 //! Each test is rerun many times, with a fault at a different request of `env.client` (`ours`) each
-//! time. `env.other_client` (`theirs`) gets no faults. `retry_once` retries a call that the fault
-//! made fail, and `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
-//! `none_if_injected_error` does not retry: it tolerates the injected error, and panics on others.
+//! time. `env.other_client` (`theirs`) gets no faults. If the fault makes a call fail, `retry_once`
+//! retries it, whereas `none_if_injected_error` returns `None`. Both panic on other errors.
+//! `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
 //!
 //! `with_each_refusal_or_write_fault` refuses a request, loses a write's reply or delivers a write
 //! late. The session survives, so guards stay valid. `with_each_fault` also loses requests and
@@ -23,7 +23,7 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
-    let release = async {
+    let revoke_and_release = async {
         // Let our `acquire` below get past its fault, and queue behind the rival.
         env.wait_for_retries().await;
         let request_revoke = async || match revoke(&env.client, rival.path()).await {
@@ -38,7 +38,7 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
         rival.release().await.unwrap();
         token
     };
-    let (held, rival_token) = zip(env.retry_once(async || ours.acquire().await), release).await;
+    let (held, rival_token) = zip(env.retry_once(async || ours.acquire().await), revoke_and_release).await;
     assert!(held.fencing_token() > rival_token);
     // This also waits until the holder must have noticed the deletion.
     env.delete_holder_node(held.path()).await;
@@ -76,6 +76,8 @@ fn contenders_of_one_client_without_unique_names() {
     });
 }
 
+/// With a fast handover, a waiter lists the queue in advance, while its predecessor holds the lock.
+/// Our contender is third, so that it sees its predecessor both acquire and release the lock.
 #[test]
 fn a_lock_with_a_fast_handover() {
     with_each_refusal_or_write_fault(async |env| {
@@ -93,6 +95,7 @@ fn a_lock_with_a_fast_handover() {
             guard
         };
         let release_first = async {
+            // Let `third` get past its fault and join the queue.
             env.wait_for_retries().await;
             holders.set(0);
             first.release().await.unwrap();
@@ -106,6 +109,7 @@ fn a_lock_with_a_fast_handover() {
             env.sleep_ms(100).await;
             let guard = env.retry_once(async || ours.acquire().await).await;
             let guard = hold_briefly(guard).await;
+            // After a fast handover, the holder relies on a watch to notice the loss of its node.
             env.delete_holder_node(guard.path()).await;
             assert_eq!(guard.status(), LockStatus::Lost(Loss::Removed));
         };
@@ -148,6 +152,7 @@ async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: 
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let release = async {
+        // Let our `acquire` below get past its fault, and wait for a lease.
         env.wait_for_retries().await;
         drop(rivals);
     };
@@ -216,15 +221,17 @@ fn a_time_lease() {
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let ours = new(&env.client, "us");
         let theirs = new(&env.other_client, "them");
-        // With a count of 1, its only lease is `/a/0`. A lease belongs to a holder's name, here
-        // "us", so `ours` can give up what `several` has obtained.
+        // Obtain the lease through `MultiTimeLease`, so that this recipe gets faults too. With a
+        // count of 1, it can only pick `/a/0`. A lease belongs to a holder's name, here "us", so
+        // `ours` can give it up later.
         let several = MultiTimeLease::new(&env.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(env.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
         // `Held` is a refusal: another holder has the lease.
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = env.retry_once(async || ours.give_up().await).await;
-        // A call can delete the lease and still fail. Its retry then finds nothing to give up, and
-        // returns false. The lease is free either way.
+        // Without a fault, or with only a lost reply, the client can determine the outcome of its
+        // delete. With other faults, a call can delete the lease and still fail. Its retry then
+        // finds nothing to give up, and returns false. The lease is free either way.
         assert!(is_given_up || !env.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(env.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
@@ -257,10 +264,11 @@ fn a_barrier() {
             assert_eq!(env.data("/a/b"), None);
         };
         let remove = async {
+            // Let `wait` get past its fault while the barrier is still set.
             env.wait_for_retries().await;
             let is_removed = env.retry_once(async || ours.remove().await).await;
-            // If the first attempt has deleted the node unnoticed, the retry finds nothing to
-            // remove.
+            // If a fault hides that the first attempt has deleted the node, the retry finds nothing
+            // to remove.
             assert!(is_removed || !env.can_determine_outcome());
         };
         zip(wait, remove).await;
@@ -305,6 +313,7 @@ fn a_double_barrier() {
                 env.sleep_ms(their_exit_delay_ms).await;
                 inside.leave().await.unwrap();
             };
+            // The check is that both parts finish: our fault must not leave the other member stuck.
             zip(our_part, their_part).await;
             // If `leave` has failed, let the client delete our node before the next round.
             env.wait_for_retries().await;
@@ -370,6 +379,7 @@ fn the_configuration_of_the_ensemble() {
     with_each_fault(async |env| {
         env.retry_once(async || env.client.follow_ensemble().await).await;
         env.wait_for_retries().await;
+        // The only node that this client can be watching is `/zookeeper/config`.
         assert_eq!(env.client.metrics().watches, 1, "the configuration is followed");
     });
 }

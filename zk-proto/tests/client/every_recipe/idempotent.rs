@@ -8,16 +8,19 @@
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
 //! `with_each_*` functions rerun a test, with a fault at another request each time.
-//! With `Lost::RequestUntilStallEnds`, a stalled server holds back the request and the client's
-//! next handshake, which makes a late copy possible.
 //!
-//! `zip(a, b)` starts `a` first. Tests use it to apply another client's write `b` between the lost
-//! attempt of `a` and its resend.
+//! `Lost::RequestUntilStallEnds` simulates a stalled server. It holds back the request, and applies
+//! it as a late copy if the test ends the stall. It also leaves the client's next handshake
+//! unanswered. So the client can resend only after that attempt to connect has timed out.
+//!
+//! `zip(a, b)` starts `a` first. If `b` is a write of `env.other_client`, it is applied between the
+//! lost attempt of `a` and the resend.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
 
-/// Injects `loss` at one of the client's requests. Positions count from 0.
+/// Injects `loss` at one request of `env.client`. Positions count from 0, and include the requests
+/// with which that client has set up the test.
 fn lose_at_position(env: &TestEnv, target: usize, loss: Lost) {
     env.set_fault_filter(move |position, _| (position == target).then_some(Fault::Disconnect(loss)));
 }
@@ -73,14 +76,17 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 }
 
 #[test]
-fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
-    // The resend succeeds, but the call still waits 12 s for a late copy (the default
-    // `late_write_wait`). Such a copy would change the `Stat`, so the call then reads the node
-    // again, and waits up to 1 s for that (`REFRESH_WAIT`).
+fn an_outage_during_the_wait_for_a_late_copy_does_not_fail_a_confirmed_write() {
+    // * 0 s: the server stalls, and the connection is lost.
+    // * A few seconds later, the stalled handshake times out, because the session is short. The
+    //   client reconnects, and the resend succeeds.
+    // * 11 s: the outage begins.
+    // * 12 s: the wait for a late copy ends (`late_write_wait`). Such a copy would have changed the
+    //   `Stat`, so the call tries to read the node again.
+    // * 13 s: the call gives up that read (`REFRESH_WAIT`), and returns the resend's `Stat`.
     //
-    // The outage begins at 11 s and blocks that read. The call must return the resend's `Stat` when
-    // it gives up the read: after 13 s, or earlier if its own timeout (here 12.5 s) ends.
-    for (limit, whole_seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
+    // A call with a timeout of 12.5 s gives up the read at that time, and must succeed too.
+    for (limit, whole_seconds) in [(Duration::MAX, 13), (Duration::from_millis(12_500), 12)] {
         run_with_short_session(async |env| {
             lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
             let write = env.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
@@ -91,6 +97,7 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
 
             let write_during_outage = async {
                 let (written, ()) = zip(write, outage).await;
+                // The stall never ends, so only the resend was applied.
                 assert_eq!(written.unwrap().version, 1);
             };
             let took = timed(&env, write_during_outage).await;
@@ -124,7 +131,7 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
 }
 
 #[test]
-fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
+fn an_answered_write_is_sent_once_and_a_sequential_create_is_never_sent() {
     run(async |env| {
         let missing = env.client.delete("/a").idempotent().detailed().await.unwrap_err();
         // Each resend would create another node, so the client rejects this without sending it. The
@@ -207,12 +214,14 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         is_transient: bool,
     }
     let cases = [
+        // The call times out during the stalled handshake, before it can resend.
         Case {
             loss: Lost::RequestUntilStallEnds,
             expected: Error::TimedOut { sent: Sent::Perhaps },
             writes: 1,
             is_transient: true,
         },
+        // The client does not resend a write in a new session.
         Case {
             loss: Lost::RequestAndSession,
             expected: Error::Ended { end: End::Expired, sent: Sent::Perhaps },
@@ -261,6 +270,7 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
         // A write gives up after four disconnects. With a disconnect every 700 requests, the last
         // deletes wait through more than four. They must still succeed, because a request in the
         // send queue cannot have caused any of them.
+        // The offset of 10 just puts the first disconnect early in the burst.
         env.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Disconnect(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
@@ -294,6 +304,7 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
         // A resend normally accepts equal data as its own. But this `sync` shows the client the
         // zxid of the writes above, so it knows that they are older than its calls.
         env.client.sync("/").await.unwrap();
+        // Both writes below are in flight together, so one disconnect loses both replies.
         let mut fault = Some(Fault::Disconnect(Lost::Reply));
         env.set_fault_filter(move |_, _| fault.take());
 
@@ -305,11 +316,12 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
     });
 }
 
-/// A resent write that meets another disconnect may be its cause. The client eventually sends such
-/// a *suspect* alone, so suspecting a whole burst would cost one round trip per write. It therefore
-/// suspects only the likeliest causes: the 32 oldest resent writes, and the largest.
+/// If the connection breaks again after a resend, the resent write may be what breaks it. The
+/// client eventually sends such a *suspect* alone, so suspecting a whole burst would cost one round
+/// trip per write. It therefore suspects only the likeliest causes: the 32 oldest resent writes,
+/// and the largest.
 #[test]
-fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
+fn repeated_disconnects_make_only_a_few_writes_of_a_burst_suspects() {
     run(async |env| {
         env.set_fault_filter(|position, _| (position < 3).then_some(Fault::Disconnect(Lost::Request)));
         let write = |client: Client| env.spawn(async move { client.set_data("/", b"").idempotent().await });

@@ -48,6 +48,7 @@ fn poll<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin>(cache: &mut Dns
     cache.poll(&mut Context::from_waker(Waker::noop()), now);
 }
 
+/// An unused answer expires after `ANSWER_LIFETIME`, because a name's addresses may change.
 #[test]
 fn the_next_dial_uses_an_unused_answer_for_a_minute() {
     // The first dial never takes its answer, address 1, as if it had timed out. Only when that
@@ -81,6 +82,7 @@ fn known_addresses_are_used_while_a_lookup_hangs() {
     let fallback_at = at(5) + LOOKUP_HEAD_START;
     assert_eq!(try_take(&mut cache, &server, at(5)), Err(Some(fallback_at)));
     assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
+    // No dial is waiting any more, so only the lookup can keep the cache busy after this poll.
     poll(&mut cache, fallback_at);
     assert!(cache.is_busy(), "the lookup goes on");
 
@@ -111,8 +113,8 @@ fn known_addresses_are_used_when_a_lookup_fails_and_the_error_is_kept() {
 
 #[test]
 fn the_addresses_of_a_name_that_no_longer_exists_are_forgotten() {
-    // Unlike a temporary failure, both answers say that the name has no address. The old one may
-    // now belong to another ensemble. The cache recognizes the error by its text, here glibc's.
+    // Unlike a temporary failure, both answers say that the name has no address. Its old address
+    // may now belong to another ensemble. The cache recognizes the error by its text, here glibc's.
     let no_such_name = io::Error::other("failed to lookup address information: Name or service not known");
     for negative_answer in [Err(no_such_name), Ok(Vec::new())] {
         let mut cache = DnsCache::new();
@@ -134,7 +136,7 @@ fn two_dials_of_one_server_share_an_answer() {
     let mut cache = DnsCache::new();
     let server = Server::new("h", 1);
     cache.look_up(&server, at(0), || answer(1));
-    cache.look_up(&server, at(0), || panic!("it is under way"));
+    cache.look_up(&server, at(0), || panic!("a lookup is already running"));
     poll(&mut cache, at(0));
 
     assert_eq!(try_take(&mut cache, &server, at(0)), Ok(vec![address(1)]));

@@ -5,9 +5,11 @@
 //!
 //! A read can *block* two things:
 //!
-//! * A resync, which rereads the tree after events may have been missed.
+//! * A resync, which rereads the tree after events may have been missed. The cache is stale for as
+//!   long as any read blocks the resync.
 //! * The removal of a deleted node. If `/new` replaces `/old`, callers must not see a cache with
-//!   neither. So the removal waits for earlier [`Additions`], the reads that may add a node.
+//!   neither. So a removal waits for the reads that are already pending and may add a node. Reads
+//!   that may add a node are called [`Additions`].
 //!
 //! A read passes through `queue_*`, `take_next` when it is sent, and `take_sent` at its reply. Once
 //! the reply is applied, `end_addition` and `stop_blocking_resync` release what it blocks. It ends
@@ -27,7 +29,8 @@ use crate::{hash::HashKey, path};
 pub(crate) struct PendingRead {
     pub(crate) path: Arc<str>,
     pub(crate) read_kind: ReadKind,
-    /// The likely result. If an event has reported the node as `Deleted`, no request is sent.
+    /// The likely result. A read of a `Deleted` node sends no request: the cache answers it itself,
+    /// in order with the other reads.
     pub(super) expected: Expected,
     index: u32,
 }
@@ -35,6 +38,7 @@ pub(crate) struct PendingRead {
 pub(super) struct PendingReads {
     table: ReadTable,
     resync_id: u32,
+    /// Counts only reads that have sent a request.
     in_flight: usize,
     /// How many reads the current resync still waits for.
     resync_blockers: usize,
@@ -44,11 +48,11 @@ pub(super) struct PendingReads {
 /// The state of a read when its reply arrives.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentRead {
-    /// The latest resync when the read was sent.
+    /// The id of the resync that was current when the read was sent.
     pub(super) resync_id: u32,
     /// Whether the node may have changed since, so that the read has to be repeated.
     pub(super) is_outdated: bool,
-    /// Whether its follow-up reads block the resync, even if this read does not.
+    /// Whether the resync must wait for the reads that follow from the reply.
     pub(super) blocks_resync: bool,
     /// Whether removals wait for it, and for the reads that follow from its reply.
     pub(super) blocks_removal: bool,
@@ -110,8 +114,9 @@ impl PendingReads {
         if may_add_node {
             self.additions.insert(&mut entry.addition);
         }
-        // A parent must be read before its child, but deletions have queued `/a/b` before `/a`. If
-        // both are recreated, the event for `/a` comes first, so requeue them in event order.
+        // A parent must be read before its child. But children are deleted first, so `/a/b` is
+        // queued before `/a`. They are recreated parent first, so moving each to the back at its
+        // creation event restores the order.
         if was_deleted {
             self.table.move_to_back(index);
         }
@@ -131,11 +136,13 @@ impl PendingReads {
     pub(super) fn queue_follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &SentRead) {
         let index = self.table.find_or_insert(path, read_kind);
         let Some(entry) = self.table.at(index) else { return };
-        // A `cause` from an earlier resync is resent, and the current resync waits for that reply.
-        if cause.blocks_resync && cause.resync_id == self.resync_id {
+        // A `cause` that predates the resync will be resent, and only its next reply counts.
+        let is_cause_current = cause.resync_id == self.resync_id;
+        if cause.blocks_resync && is_cause_current {
             entry.block_resync(&mut self.resync_blockers);
         }
-        // Every follow-up is an addition. A removal that is already waiting for `cause` awaits it.
+        // Any follow-up may find a new node. `insert_awaited` makes it block the removals that are
+        // already waiting, whereas `insert` blocks only later ones.
         if cause.blocks_removal {
             self.additions.insert_awaited(&mut entry.addition);
         } else {
@@ -148,14 +155,16 @@ impl PendingReads {
         }
     }
 
-    /// Keeps the cache stale until all additions are read, for removals that cannot wait longer.
+    /// Keeps the cache stale until all additions are read. Called when a removal's wait times out,
+    /// because callers then see neither `/old` nor `/new`.
     pub(super) fn block_resync_on_additions(&mut self) {
         for entry in self.table.entries().filter(|entry| entry.addition != Registration::NotAnAddition) {
             entry.block_resync(&mut self.resync_blockers);
         }
     }
 
-    /// Counts an outdated read as a new addition after `end_addition`, as it will be resent.
+    /// Makes a read an addition again. Each reply calls `end_addition`, but an outdated read is
+    /// then resent, and may still add a node.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
@@ -172,11 +181,13 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. `force_request` asks the server even about a deleted node, so
-    /// that the other events of the deleting transaction arrive before the node is removed.
+    /// Takes the next read to send. `force_request` asks the server even about a deleted node. The
+    /// server sends all events of the deleting transaction before its reply, so the cache learns of
+    /// a replacement before it removes the node.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
+        // The expectation holds for this attempt only, not for a resend.
         let expected = match std::mem::take(&mut entry.expected) {
             Expected::Deleted if force_request => Expected::Anything,
             expected => expected,
@@ -221,12 +232,15 @@ impl PendingReads {
 
     /// Returns whether the resync has yet to read `path` or its parent.
     ///
-    /// A read for a watch event does not block the resync, or steady changes would keep the resync
-    /// from ending. But its follow-up reads must, if the resync would skip them:
+    /// Reads caused by watch events do not block the resync, or steady changes would keep it from
+    /// ending. But if such a read overtakes the resync, the resync skips nodes:
     ///
-    /// * The read lists `/a` first. The resync finds that list up to date, and reads no children.
-    /// * The read stores `/a/b` before the resync lists `/a`. The resync does not see `/a/b` as
-    ///   new, and reads nothing below it.
+    /// * An event makes the cache list `/a`. When the resync lists `/a` later, it finds nothing
+    ///   new, and reads no children.
+    /// * An event makes the cache store `/a/b`. When the resync lists `/a` later, it already knows
+    ///   `/a/b`, and reads nothing below it.
+    ///
+    /// Only the follow-ups of the event's read cover those nodes, so they must block the resync.
     fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }

@@ -12,7 +12,8 @@ use super::*;
 /// Returns the servers that a client with the connect string `seeds` uses after each
 /// configuration, or `""` for a configuration that it ignores.
 ///
-/// A line is `server.N=host:quorum:election;plain;tls`. The last two are the client ports.
+/// A line is `server.N=host:quorum:election;plain;tls`. The last two are the client ports. Without
+/// a `version=` line, each different text counts as a new version.
 fn lists_after<const N: usize>(seeds: &str, configs: [&str; N]) -> [String; N] {
     let has_tls = false;
     let mut ensemble = Ensemble::new(seeds.parse().unwrap(), has_tls);
@@ -30,6 +31,8 @@ fn the_list_follows_servers_that_join_and_leave() {
 
 /// Each server has its own copy of the configuration, in which it may list itself under a local
 /// address. The client reads the copies of `a`, `b` and `c` in turn.
+///
+/// The first copy does not name `a`, which stays because it is a seed that has never been a member.
 #[test]
 fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
     struct Case<'a> {
@@ -47,8 +50,7 @@ fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
         Case { own: "0.0.0.0", versions: [0, 0, 0], expected: "a:2181,b:2181,c:2181" },
         // A new version replaces the members, but one with a wildcard host keeps its known address.
         Case { own: "[::]", versions: [1, 2, 3], expected: "a:2181,b:2181,c:2181" },
-        // `localhost` is not a wildcard, so it counts as one more address. The seed `a` stays at
-        // first because it has never been listed, and then because the second copy lists it.
+        // `localhost` is not a wildcard, so it counts as one more address.
         Case { own: "localhost", versions: [1, 1, 1], expected: "a:2181,b:2181,c:2181,localhost:2181" },
     ];
     for Case { own, versions, expected } in cases {
@@ -73,7 +75,7 @@ fn an_outdated_version_is_ignored() {
 }
 
 #[test]
-fn the_others_stay_when_the_only_given_server_leaves() {
+fn the_others_stay_when_the_only_seed_leaves() {
     struct Case<'a> {
         seeds: &'a str,
         lines: [&'a str; 3],
@@ -119,10 +121,11 @@ fn a_configuration_without_a_server_for_clients_changes_nothing() {
 }
 
 #[test]
-fn a_client_with_tls_takes_no_plain_port_for_a_name_without_a_scheme() {
+fn a_tls_client_avoids_plain_ports_unless_its_seed_opts_out() {
     struct Case<'a> {
         seeds: &'a str,
         config: &'a str,
+        /// `None` if the client ignores the configuration.
         expected: Option<&'a str>,
     }
     // Only the new format, since 3.10, lists a TLS port.
@@ -151,7 +154,8 @@ fn ports_are_those_that_clients_use() {
         config: &'a str,
         expected: &'a str,
     }
-    // Only the new format, since 3.10, lists TLS ports. There, `zk2` has no plain port.
+    // Only the new format, since 3.10, lists TLS ports. There, `zk2` has no plain port. Its second
+    // quorum address, after the `|`, must not appear in the list.
     let old = "server.1=zk1:2888:3888;2181\nserver.2=zk2:2888:3888;2181";
     let new = "server.1=zk1:2888:3888;2181;2281\nserver.2=zk2:2888:3888|zk2b:2888:3888;;0.0.0.0:2281";
     let cases = [
@@ -162,8 +166,8 @@ fn ports_are_those_that_clients_use() {
         // Members inherit the scheme too.
         Case { seeds: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
         Case { seeds: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
-        // With mixed seeds, the TLS one decides for all members, so server 1 is `zk1:2281`. The
-        // plain seed then matches no member, and stays as well.
+        // With mixed seeds, the client prefers TLS, and infers nothing from the plain seed. So
+        // server 1 is `zk1:2281`. The plain seed then matches no member, and stays as well.
         Case {
             seeds: "tcp://zk1:2181,tls://zk2:2281",
             config: old,

@@ -1,11 +1,12 @@
-//! Unit tests of `recipes::group::events`.
+//! Tests `difference`, which derives a group's events from two views of its members.
 
 use bytes::Bytes;
 
 use super::*;
 use crate::Zxid;
 
-/// Returns a member whose node has the `czxid` `joined` and the `mzxid` `updated`.
+/// Returns a member whose node is named after its `id`, and has the `czxid` `joined` and the
+/// `mzxid` `updated`.
 fn member(id: &str, joined: i64, updated: i64) -> Member {
     Member {
         id: id.to_string(),
@@ -49,11 +50,8 @@ fn events_follow_from_the_czxid_and_mzxid_of_each_member() {
             expected: vec![Left(ann), Joined(member("bob", 3, 3))],
         },
     ];
+    let names_to_compare = BTreeSet::from(["ann", "bob"]);
     for Case { before, after, expected } in cases {
-        assert_eq!(
-            difference(&group(&before), &group(&after), &BTreeSet::from(["ann", "bob"])),
-            expected,
-            "{before:?}, {after:?}"
-        );
+        assert_eq!(difference(&group(&before), &group(&after), &names_to_compare), expected, "{before:?}, {after:?}");
     }
 }

@@ -12,7 +12,7 @@ const ORIGINAL: Zxid = Zxid(7);
 const NEW: Zxid = Zxid(9);
 const AT_VERSION_3: PriorState = PriorState::Present { czxid: ORIGINAL, version: 3 };
 
-/// The parent's child list before the write. Creating or deleting a child changes its `pzxid`.
+/// The parent's `czxid` and `pzxid` before the write. Creating or deleting a child changes `pzxid`.
 const OLD_CHILD_LIST: ChildListState = ChildListState { czxid: Zxid(1), pzxid: Zxid(5) };
 const CHANGED_CHILD_LIST: ChildListState = ChildListState { pzxid: NEW, ..OLD_CHILD_LIST };
 
@@ -59,7 +59,7 @@ fn bytes_that_other_clients_may_write_prove_nothing() {
 }
 
 #[test]
-fn a_creation_is_judged_by_the_parent_too() {
+fn a_create_is_judged_by_the_node_and_its_parents_child_list() {
     let judge_create = |found, child_list| judge(PriorState::Absent(OLD_CHILD_LIST), Some(b"ours"), found, child_list);
     assert_eq!(judge_create(None, OLD_CHILD_LIST), Verdict::NotApplied, "no child was created");
     assert_eq!(judge_create(None, CHANGED_CHILD_LIST), Verdict::Unknown, "our node may have been deleted since");
@@ -75,7 +75,7 @@ fn a_creation_is_judged_by_the_parent_too() {
 fn a_delete_was_not_applied_if_the_same_node_still_exists() {
     let judge_delete = |found| judge(AT_VERSION_3, None, found, OLD_CHILD_LIST);
     assert_eq!(judge_delete(Some(node(ORIGINAL, 3, b"old"))), Verdict::NotApplied);
-    assert_eq!(judge_delete(Some(node(ORIGINAL, 9, b"new"))), Verdict::NotApplied);
+    assert_eq!(judge_delete(Some(node(ORIGINAL, 4, b"theirs"))), Verdict::NotApplied);
 
     // The original node is gone, but any client may have deleted it.
     assert_eq!(judge_delete(Some(node(NEW, 0, b"new"))), Verdict::Unknown);

@@ -1,7 +1,7 @@
 //! Starts each attempt to connect, and chooses the back-off after a failed one.
 //!
-//! The client dials its servers in *rounds*: one attempt at each. It shortens the configured
-//! back-off if the session could expire meanwhile.
+//! The client dials its servers in *rounds*: one attempt at each, in the order of `rotation`. It
+//! shortens the configured back-off if the session could expire meanwhile.
 
 mod attempt_timeout;
 
@@ -23,17 +23,14 @@ const ATTEMPTS_TO_CLOSE: u32 = 8;
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn dial(&mut self) {
         if self.is_round_over(self.rotation.len()) {
-            // Attempts are short while the session can still be saved. This lengthens the next one
-            // if that time has just run out without an answer from any server.
-            self.allow_for_slow_servers();
-            self.round_began = self.now;
+            self.begin_round();
         }
         self.cancel_status_probe();
         self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // This flag forbids old DNS results. An old address may now belong to another ensemble,
-        // which would grant a new session. Having an id is not enough to resume: a session that
-        // only a read-only server knows is replaced too.
+        // For a new session, the driver avoids cached addresses. They may now belong to another
+        // ensemble, which would refuse to resume our session, but would grant a new one.
+        // A session is not resumable if only a read-only server knows it.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
@@ -42,9 +39,18 @@ impl<T, W: Clone> Session<T, W> {
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
-    /// During a back-off, an `IsServing` probe may send `srvr` on a connection of its own. In an IO
-    /// loop that supports only one connection, it would block the dial. Its answer is only for
-    /// diagnostics, whereas the session acts on the answers to other probes.
+    fn begin_round(&mut self) {
+        // Until the session timeout passes, attempts are kept short, perhaps too short for a slow
+        // server. If it passed in the last round and no server answered, try a long attempt.
+        self.allow_for_slow_servers();
+        self.round_began = self.now;
+    }
+
+    /// Cancels a `srvr` probe that was started during the back-off. A probe has its own connection,
+    /// so it would block the dial in an IO loop that supports only one.
+    ///
+    /// Only `IsServing` is safe to cancel, because it is purely diagnostic. The session needs the
+    /// answers to the other questions.
     fn cancel_status_probe(&mut self) {
         self.probe.take_if(|probe| probe.question == Question::IsServing);
     }
@@ -54,8 +60,9 @@ impl<T, W: Clone> Session<T, W> {
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
-        // Usually a disconnect has already told `liveness` of the outage, and it ignores this call.
-        // But a session taken over from another client begins without a connection.
+        // `liveness` tracks when an outage began, and its cause (`Lapse`). Usually a disconnect has
+        // reported that, and this call does nothing. But a session taken over from another client
+        // begins in an outage, without any disconnect.
         if self.has_session_id() {
             self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }
@@ -66,13 +73,13 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns whether all `targets` (servers or addresses) were dialled equally often since the
-    /// last stable connection.
+    /// last stable connection. That is also true before the first dial.
     pub(super) fn is_round_over(&self, targets: usize) -> bool {
         self.dials as usize % targets.max(1) == 0
     }
 
-    /// Returns the time left to reconnect. `None` if there is no session, or running servers would
-    /// have expired it by now.
+    /// Returns the time left to reconnect. `None` if there is no session, or its timeout has
+    /// passed.
     fn time_left(&self) -> Option<TimeLeft> {
         if self.has_session_id() { self.liveness.time_left(self.now) } else { None }
     }
@@ -93,6 +100,7 @@ impl<T, W: Clone> Session<T, W> {
         } else {
             Round::Open { targets }
         };
+        // Without a session, nothing can expire.
         let Some(identity) = &self.identity else { return delay };
         match self.time_left() {
             Some(time_left) => time_left.backoff(delay, round, &mut self.rng),

@@ -2,7 +2,8 @@
 //!
 //! A server forgets the watches of a closed connection. So the session sends them to the next
 //! server in `setWatches` frames, which is called the *replay*. Each frame names the last
-//! transaction whose events were all delivered (`since`), and a change since then fires at once.
+//! transaction whose events were all delivered (`since`). If a node has changed since then, the
+//! server fires its one-shot watches at once. It does not do that for persistent watches.
 //!
 //! Suppose `/a` has a one-shot watch and a persistent watch. Before 3.9, a server keeps only the
 //! watch mode that was set last on a path. So the replay sets the one-shot watch first, to learn of
@@ -13,7 +14,8 @@
 //! which can do harm if the two watches of `/a` are in different frames:
 //!
 //! * A late one-shot watch replaces the persistent watch.
-//! * A late persistent watch misses changes, and so may the one-shot watch that it serves.
+//! * A late persistent watch leaves a gap. A read that watches `/a` meanwhile omits its watch flag,
+//!   so as not to replace the persistent watch. Its own watch can thus miss a change too.
 //!
 //! So after the resend, the session replays the shared paths once more. That restores the order,
 //! and fires the one-shot watches for missed changes.
@@ -35,15 +37,15 @@ use super::Registry;
 use crate::{Instant, Zxid, code::OpCode, session::requests::entry::Internal};
 use scan::ReplayCursor;
 
-/// An encoded `setWatches` request. Despite the type's name, it can have two purposes:
-///
-/// * `Internal::SetWatches` (plural) is part of the replay.
-/// * `Internal::SetWatch` restores one watch that the server has lost without a reconnect. It uses
-///   this type because it is resent in the same way if throttled.
+/// An encoded `setWatches` request, waiting to be sent or resent.
 #[derive(Debug)]
 pub(in crate::session) struct ReplayFrame {
+    /// `SetWatches2` if there are persistent watches, otherwise `SetWatches`.
     pub(in crate::session) op: OpCode,
+    /// The purpose: `Internal::SetWatches` for the replay. Other values mark a throttled request
+    /// that sets a single watch, such as one that a recursive watch had replaced.
     pub(in crate::session) internal: Internal,
+    /// The encoded bytes, in chunks.
     pub(in crate::session) frame: Box<[Bytes]>,
 }
 
@@ -65,13 +67,14 @@ impl Replay {
 
     /// Queues frames for a resend, followed by the shared paths if the replay is now out of order.
     pub(in crate::session) fn add_throttled(&mut self, mut throttled: Throttled) {
-        if throttled.has_replay_frame() {
+        let is_replay_out_of_order = throttled.has_replay_frame();
+        if is_replay_out_of_order {
             self.shared_paths = Some(ReplayCursor::over_shared_paths());
         }
         self.to_resend.append(&mut throttled.frames);
     }
 
-    /// Returns whether this sets all watches, and not only those that a busy server has throttled.
+    /// Returns whether this began as the full replay after a reconnect, even if it is now finished.
     pub(in crate::session) fn covers_all_watches(&self) -> bool {
         self.all_paths.is_some()
     }
@@ -106,7 +109,7 @@ pub(in crate::session) struct Throttled {
 }
 
 impl Throttled {
-    /// Returns whether any frame is part of the replay, as opposed to a single `SetWatch`.
+    /// Returns whether the replay itself was throttled, and not just requests for single watches.
     pub(in crate::session) fn has_replay_frame(&self) -> bool {
         self.frames.iter().any(|frame| matches!(frame.internal, Internal::SetWatches { .. }))
     }

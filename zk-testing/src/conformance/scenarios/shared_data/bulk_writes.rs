@@ -59,7 +59,8 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
     assert_eq!(&data[..], &b"3"[..]);
     assert_eq!(stat.version, 2);
 
-    // Large operations go in smaller transactions.
+    // These writes total 4 MB, and a request is limited to 1 MiB. They succeed only if the client
+    // splits them into several transactions.
     let large = vec![b'x'; 200_000];
     let ops = paths.iter().take(20).map(|path| Op::set_data(path.as_str(), &large[..], None)).collect();
     assert!(write_all(&client, ops).await.iter().all(|(_, result)| matches!(result, Ok(OpResult::DataSet(_)))));
@@ -71,6 +72,7 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
 
 pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
     let client = context.client().await;
+    // Twice the default limit of 1 MiB.
     let too_large = vec![0; 2 << 20];
     let ops = vec![
         Op::create("/a", b"1"),
@@ -142,8 +144,9 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     assert!(results[1_000..].iter().all(Result::is_ok));
 }
 
-/// A transaction takes at most 512 KiB in the server's log. In each case, ACLs or a chroot add at
-/// least 4 kB to a create, so the 200 creates must be split.
+/// The client limits a transaction to 512 KiB in the server's log, half of what the followers of
+/// 3.4 accept. In each case, ACLs or a chroot add at least 4 kB to a create, so the 200 creates
+/// must be split.
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     // The server expands `creator_all` to one ACL entry for each of these 30 long identities.
@@ -188,11 +191,13 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
     // The client cannot know whether the lost transaction was applied, so it does not resend it.
     let (first, rest) = written.split_at(1_000);
     assert!(first.iter().all(|(_, result)| *result == Err(Error::Lost)));
+    // As one transaction, the other 1,000 would have exceeded the limit too.
     assert!(rest.iter().all(|(_, result)| result.is_ok()));
 }
 
 pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
+    // Each call makes the server refuse one more `multi` with `ThrottledOp`.
     server.throttle_request(OpCode::Multi);
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
@@ -244,8 +249,8 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
         Op::Create(Create2::new(&format!("/{number}-"), b"").mode(mode)).into_owned()
     };
 
-    // Repeats the first three creates. The two that are not sequential fail with `NodeExists`, and
-    // must not be counted.
+    // Creates 30 nodes, and then the first three again. Of those three, the two that are not
+    // sequential fail with `NodeExists`, and must not be counted.
     write_all(&client, (0..30).chain(0..3).map(create).collect()).await;
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
     assert_eq!(bytes_in_metric(), bytes_on_server());
