@@ -3,6 +3,12 @@
 //!
 //! The `multi` checks the versions of existing nodes. ZooKeeper cannot check that a node is still
 //! absent, so the `multi` creates such a node and deletes it again.
+//!
+//! If the reply is lost, the client reads the nodes to see whether the `multi` was applied. Even if
+//! it was not, a stalled server may still deliver it. [`conditional::write`] handles that case:
+//!
+//! * It resends a `multi` that sets data. Both copies expect the same version, so one must fail.
+//! * It returns `Unknown` for one that only creates or deletes, as no version stops the late copy.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +77,7 @@ impl State {
 impl Commit {
     /// Makes one attempt to commit. Each `retry_step` returns `None` if the time limit passes.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
-        // Nodes that were only written must be read too, to get their versions.
+        // A write is a `create` or a versioned `setData`, so its node must be read first.
         let unread: Vec<String> =
             self.nodes.iter().filter(|(_, node)| node.read.is_none()).map(|(path, _)| path.clone()).collect();
         let client = self.client.clone();
@@ -95,19 +101,17 @@ impl Commit {
         let on_lost_reply = || async {
             match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
                 Ok(Some(verdict)) => verdict.into_attempt(()),
+                // A failed check says nothing about the write.
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // Finding the nodes unchanged is not enough, because a stalled server may deliver the lost
-        // `multi` later. `conditional::write` then resends a `multi` that sets data: both copies
-        // expect the same version, so only one can succeed. Creates and deletes raise no version
-        // that would stop the late copy, so their result is `Unknown` while it may arrive.
+        // The first transmission and a resend are identical.
         let send_copy = |_transmission| self.send(retries, &plan);
         conditional::write(&client, ResendEffect::of(&plan.ops), send_copy, on_lost_reply).await
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
-        // A disconnect can leave the result unknown, so flow control admits fewer such writes.
+        // Flow control keeps few `AtMostOnce` writes in flight, as a disconnect hides their result.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
@@ -125,7 +129,7 @@ impl Commit {
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
         match failure.error {
-            // The new node's parent is missing, which a retry does not fix.
+            // A node that the caller writes has no parent, which a retry does not fix.
             ErrorCode::NoNode if plan.adds_node_at(failure.index) => Err(Error::Server(ErrorCode::NoNode)),
             ErrorCode::NoNode | ErrorCode::BadVersion | ErrorCode::NodeExists => Ok(WriteAttempt::Conflict),
             code => Err(Error::Server(code)),

@@ -1,7 +1,9 @@
 //! The workload of node sizes from empty to 1 MB: clients read, walk, cache and write many such
-//! nodes at once. The simulator checks the servers' [budget](crate::sim::Config::budget), which
-//! limits the size of one reply or transaction. This workload checks the contents and the order of
-//! calls.
+//! nodes at once.
+//!
+//! A client that combines requests must stay within the servers'
+//! [budget](crate::sim::Config::budget): 17 MiB for one reply, and about 1 MiB for one transaction.
+//! The simulator checks that. This workload checks the contents and the order of calls.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -33,7 +35,7 @@ const DECLARED_NODE_SIZE: usize = 70_000;
 /// More large nodes than fit the budget of one reply, which is 17 MiB.
 const MANY_LARGE: usize = 20;
 
-/// How many rounds of work a process does. They are few, because each may transfer every node.
+/// How many steps a process takes. They are few, because each may transfer every node.
 const STEPS: usize = 4;
 
 /// How many nodes `create_with_large_acls` creates. Together, their ACLs exceed the budget of one
@@ -64,16 +66,16 @@ impl Workload for Sizes {
     }
 }
 
-/// Draws the size of each node. Sizes come in runs: consecutive nodes of the same size.
+/// Draws the size of each node. Small sizes come in streaks of consecutive nodes.
 fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
     let count = rng.between(30, 120);
-    let longest_run = rng.choose(&[1, 40]);
+    let longest_streak = rng.choose(&[1, 40]);
     let mut sizes = Vec::new();
     while sizes.len() < count {
         // Nodes above 5 kB take long to simulate, so they are rare and come singly.
         let size = rng.choose(&OTHER_SIZES);
         if size <= 5_000 {
-            sizes.extend(vec![size; rng.between(1, longest_run)]);
+            sizes.extend(vec![size; rng.between(1, longest_streak)]);
         } else if rng.once_in(3) {
             sizes.push(size);
         }
@@ -108,6 +110,7 @@ impl Script for Nodes {
         let mut limits = Limits::default();
         // Cover replies that are too large for the client: 4 MiB is enough for a single `LARGE`
         // node, but not for a batch of five.
+        // Whatever the client does about that, its results must stay correct and in order.
         let low_reply_limit = 4 << 20;
         limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
@@ -150,6 +153,7 @@ impl Worker<Nodes> {
             let _hang_guard = self.detect_hang(format!("step {step}"));
             self.create_missing_nodes().await;
             let activity = self.below(4);
+            // The nodes with large ACLs are created once, in place of the activity just drawn.
             if step == 0 && has_many_identities(&self.process) {
                 self.create_with_large_acls().await;
             } else {
@@ -164,6 +168,8 @@ impl Worker<Nodes> {
         self.wait_for_shutdown().await;
     }
 
+    /// Fills `ROOT` with the nodes that the committed tree lacks. `czxid_of` looks at that tree
+    /// directly, without a request.
     async fn create_missing_nodes(&self) {
         // Only one process does this at a time. The creates of a second one would fail, but still
         // transfer all their data. The hang detector doubles as the lock: `detect_hang` lists the
@@ -183,6 +189,7 @@ impl Worker<Nodes> {
 
     /// Creates empty nodes with the creator's ACL. The requests are small, but the server expands
     /// each ACL to all identities of the client, which makes the transaction large.
+    /// `BulkWrites` must foresee that and split the creates, or it exceeds the budget.
     async fn create_with_large_acls(&self) {
         let acl = Acl::creator_all();
         let paths: Vec<_> = (0..LARGE_ACL_NODES).map(|node| format!("/protected-{node}")).collect();
@@ -211,8 +218,13 @@ impl Worker<Nodes> {
             if self.once_in(5) {
                 _ = self.sleep_up_to_ms(20).await;
             }
-            let is_awaited = !self.once_in(8);
-            writes.push((data, is_awaited.then_some(write)));
+            let is_cancelled = self.once_in(8);
+            if is_cancelled {
+                drop(write);
+                writes.push((data, None));
+            } else {
+                writes.push((data, Some(write)));
+            }
         }
         let mut results = Vec::new();
         for (data, write) in writes {
@@ -240,8 +252,10 @@ impl Worker<Nodes> {
                     last_version = Some(stat.version);
                     is_in_order
                 }
+                // A success that does not match exactly one committed transaction.
                 Some(Ok(_)) => false,
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
+                // A lost or cancelled write may or may not have been applied.
                 Some(Err(_)) | None => zxids.len() <= 1,
             };
             self.ensure(is_consistent, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));

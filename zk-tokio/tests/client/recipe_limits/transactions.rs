@@ -16,6 +16,7 @@ use super::{MINUTE, SECOND, cluster_and_two_clients};
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
+    // A long user name makes each expanded ACL larger, so fewer creates reach the limit.
     client.add_auth(AuthInfo::digest("a-user-with-a-name-of-some-length", "secret")).await.unwrap();
     let acl = Acl::creator_all();
     let create =
@@ -59,9 +60,12 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
         operator.create("/accounts", b"").await.unwrap();
     };
 
+    let (outcome, ()) = tokio::join!(append, create_parent);
+
     // Without an earlier child list to compare with, the client cannot tell what happened.
-    assert_eq!(tokio::join!(append, create_parent).0, Ok(Outcome::Unknown));
-    assert_eq!(cluster.get("/accounts/a").unwrap().0.unwrap(), "+1");
+    assert_eq!(outcome, Ok(Outcome::Unknown));
+    let data = cluster.get("/accounts/a").unwrap().0;
+    assert_eq!(data.unwrap(), "+1");
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,6 +88,8 @@ async fn a_missing_chroot_is_not_retried() {
     let policy = RetryPolicy::default();
     let missing_chroot = client.chroot("/apps/missing").unwrap();
 
+    // The read itself returns `None`. The commit then checks that `/a` is still absent by creating
+    // and deleting it, which needs an existing ancestor inside the chroot.
     let read = transact(&missing_chroot, policy, async |nodes: &mut Transaction| nodes.read("/a").await);
     // `set` normally creates a missing node, but `/` is the chroot itself.
     let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();

@@ -34,8 +34,8 @@ const MAX_REPLIES_PER_STEP: usize = 1024;
 pub(super) struct ReadInFlight {
     /// The mirror's record of what is being read.
     pending: PendingRead,
-    /// The connection on which it was sent. A lost read tells the engine that it is disconnected,
-    /// unless it has reconnected since.
+    /// The connection that carried the read. Losing the read shows that this connection is down,
+    /// which matters only if it is still the current one.
     connection_number: u32,
     future: Read,
     /// Whether an `exists` was sent in place of a quarantined read.
@@ -54,6 +54,7 @@ impl Engine {
     /// Sends the mirror's queued reads, up to the cache's share of the session's limit on requests
     /// in flight.
     pub(super) fn send_reads(&mut self) {
+        // `throttle_pause` is the back-off after the server has throttled a read.
         if !self.is_connected || self.throttle_pause.is_some() {
             return;
         }

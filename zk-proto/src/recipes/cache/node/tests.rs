@@ -1,33 +1,54 @@
-//! Unit tests of `recipes::cache::node`.
+//! Tests `NodeState::is_same_as`, by which a `NodeCache` decides whether to report a change.
 
 use super::*;
 
-fn present(czxid: i64, mzxid: i64, version: i32) -> NodeState {
-    let stat = Stat { czxid: Zxid(czxid), mzxid: Zxid(mzxid), version, ..Stat::default() };
+/// Returns the `Stat` of a node that was created at `zxid`, and has not been written since.
+fn created_at(zxid: i64) -> Stat {
+    Stat { czxid: Zxid(zxid), mzxid: Zxid(zxid), version: 0, ..Stat::default() }
+}
+
+fn present(stat: Stat) -> NodeState {
     NodeState::Present { data: Bytes::new(), stat }
+}
+
+#[track_caller]
+fn assert_differ(one: &NodeState, other: &NodeState) {
+    assert!(!one.is_same_as(other), "{one:?} and {other:?}");
+    assert!(!other.is_same_as(one), "{other:?} and {one:?}");
+}
+
+#[test]
+fn each_state_is_the_same_as_itself() {
+    for state in [NodeState::Unknown, NodeState::Absent, present(created_at(1))] {
+        assert!(state.is_same_as(&state), "{state:?}");
+    }
+}
+
+#[test]
+fn a_missing_node_differs_from_an_unread_one_and_from_an_existing_one() {
+    assert_differ(&NodeState::Absent, &NodeState::Unknown);
+    assert_differ(&NodeState::Absent, &present(created_at(1)));
+}
+
+#[test]
+fn a_write_is_a_change_even_with_the_same_data() {
+    let written = Stat { mzxid: Zxid(2), version: 1, ..created_at(1) };
+    assert_differ(&present(created_at(1)), &present(written));
 }
 
 #[test]
 fn a_node_created_again_is_another_node_even_with_the_same_version() {
-    struct Case {
-        one: NodeState,
-        other: NodeState,
-        is_same: bool,
-    }
-    let cases = [
-        Case { one: NodeState::Unknown, other: NodeState::Unknown, is_same: true },
-        Case { one: NodeState::Unknown, other: NodeState::Absent, is_same: false },
-        Case { one: NodeState::Absent, other: NodeState::Absent, is_same: true },
-        Case { one: NodeState::Absent, other: present(1, 1, 0), is_same: false },
-        Case { one: present(1, 1, 0), other: present(1, 1, 0), is_same: true },
-        Case { one: present(1, 1, 0), other: present(1, 2, 1), is_same: false },
-        Case { one: present(1, 2, 1), other: present(1, 3, 1), is_same: false },
-        Case { one: present(1, 1, 0), other: present(2, 2, 0), is_same: false },
-        // A restored server can reuse zxids for another state.
-        Case { one: present(1, 1, 0), other: present(1, 1, 7), is_same: false },
-    ];
-    for Case { one, other, is_same } in cases {
-        assert_eq!(one.is_same_as(&other), is_same, "{one:?} and {other:?}");
-        assert_eq!(other.is_same_as(&one), is_same, "{other:?} and {one:?}");
-    }
+    assert_differ(&present(created_at(1)), &present(created_at(2)));
+}
+
+/// A server that is restored from a backup forgets later writes. It can then reuse their versions
+/// and zxids for other states, so neither identifies a state by itself.
+#[test]
+fn a_reused_version_or_zxid_does_not_hide_a_change() {
+    let written = Stat { mzxid: Zxid(2), version: 1, ..created_at(1) };
+    let same_version = Stat { mzxid: Zxid(3), ..written };
+    assert_differ(&present(written), &present(same_version));
+
+    let same_zxids = Stat { version: 7, ..created_at(1) };
+    assert_differ(&present(created_at(1)), &present(same_zxids));
 }

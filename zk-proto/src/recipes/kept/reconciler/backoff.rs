@@ -20,6 +20,7 @@ impl Reconciler {
             self.has_backed_off = false;
             return repair(self);
         }
+        // The delays start over after a quiet period.
         let delay = self.backoff.next_delay(self.client.driver_time());
         if delay <= SKIPPED_DELAY {
             return repair(self);
@@ -30,9 +31,8 @@ impl Reconciler {
 
     /// Starts a delay: `BackingOff` before a repair, or `Refused` after a server error.
     ///
-    /// The application can end either delay by asking for a retry, and `Refused` also by setting
-    /// new data, which raises `generation`. Its earlier calls must not end this delay, so they are
-    /// marked as handled.
+    /// The application's `retry` ends either delay. Its `set_data`, which raises `generation`, ends
+    /// only `Refused`. Calls made before the delay must not end it, so they are marked as handled.
     pub(super) fn back_off(&mut self, phase: Phase) {
         let status = self.status.get();
         self.handled_generation = status.generation;

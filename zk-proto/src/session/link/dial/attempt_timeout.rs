@@ -1,15 +1,17 @@
 //! Chooses the time limit of an attempt to connect.
 //!
 //! A *silent* server, whose last attempt got no answer, may be dead or only slow. Waiting long for
-//! a dead one lets the session expire, but short attempts never reach a slow one. So the *ordinary*
-//! limit varies from one round over all servers to the next, in a *cycle* of 1, 2, 1 and 4 times a
-//! base time. The state of the session restricts it further:
+//! a dead one lets the session expire, but short attempts never reach a slow one.
+//!
+//! So the *ordinary* limit varies. A *round* dials each server in `rotation` once. The four rounds
+//! of a *cycle* allow 1, 2, 1 and 4 times a base time, which is at most a quarter of the session
+//! timeout. The state of the session caps that limit:
 //!
 //! | session | time limit of an attempt |
 //! |---|---|
 //! | none yet, or the last one has ended | the ordinary one |
 //! | may be alive | at most a share of its [`TimeLeft`] |
-//! | has probably expired | long for one *favoured* server in each round, short for the others |
+//! | has probably expired | a high cap for one *favoured* server per round, a low cap for others |
 
 use core::time::Duration;
 
@@ -34,8 +36,8 @@ impl<T, W: Clone> Session<T, W> {
             return self.ordinary_attempt_timeout(rounds);
         }
         let Some(identity) = &self.identity else {
-            // There is no session to resume. Allow 50 % more than the last handshake took: a server
-            // that was slow to report an expiry will be as slow to begin a new session.
+            // There is no session to resume. If one has expired, the last handshake reported that.
+            // The next may be just as slow, so allow it 50 % more time.
             let last_connect_duration = self.liveness.connect_time();
             let minimum = (last_connect_duration * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
@@ -49,8 +51,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the time limit after this many rounds, regardless of when the session expires.
     fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
         // Only a silent server gets more time. One that refused the last attempt may be restarting,
-        // and miss a connection when all its clients dial at once. Then it is better to redial
-        // soon.
+        // and leave a dial unanswered when all its clients return. Redialling beats waiting then.
         let rounds = if self.rotation.is_current_silent() { rounds } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
     }
@@ -68,8 +69,9 @@ impl<T, W: Clone> Session<T, W> {
         share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// The session may have survived if the whole ensemble was down: a restart gives it a new
-    /// timeout. A round must fit into that time, which leaves room for only one long attempt.
+    /// The session may have survived if the whole ensemble was down: restarted servers keep it for
+    /// one more session timeout. Perhaps only one of them is reachable, so a whole round must
+    /// fit into that time. That leaves room to favour only one server.
     fn attempt_timeout_after_expiry(&self, negotiated_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let rounds = self.completed_rounds();
@@ -83,7 +85,8 @@ impl<T, W: Clone> Session<T, W> {
         limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// The servers take turns, one cycle each. If only one is silent, it need not wait its turn.
+    /// Each server is favoured for a whole cycle, so that it gets the 2x and 4x rounds. If only one
+    /// is silent, it need not wait its turn.
     fn is_server_favoured(&self) -> bool {
         let servers = self.rotation.len().max(1);
         let position_in_round = self.earlier_dials() % servers;
@@ -94,7 +97,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Called between two rounds. While the session had time left, all attempts were short, so
     /// silent servers may only be slow. If all are silent and that time has just run out, this
-    /// makes the next attempt a long one.
+    /// skips to a round that allows more than the base time.
     pub(super) fn allow_for_slow_servers(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
@@ -103,18 +106,19 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Skips ahead in the schedule of time limits, in which `dials` is the current position.
+    /// Advances `dials`, from which the round and the favoured server are derived, so that the next
+    /// attempt gets extra time. That attempt goes to the first server, which must be favoured.
     ///
-    /// Only a favoured server gets a long attempt, and the first server is dialled next. With three
-    /// servers, the cycles that favour it begin at rounds 0, 12, 24 and so on. So round 5 becomes
-    /// round 13, which has twice the base time. A single server delays no other, and gets four
-    /// times the base time.
+    /// With three servers, every third cycle favours the first: those that begin at rounds 0, 12,
+    /// 24 and so on. So round 5 skips to the cycle at 12, and within it to the 2x round, 13.
     fn skip_to_long_round(&mut self) {
         let servers = self.rotation.len();
+        // No dial is under way, so all `dials` belong to completed rounds.
         let next_round = self.dials as usize / servers;
-        let cycle_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
-        let long_round = cycle_start + timing::long_round(servers);
-        self.dials = u32::try_from(long_round.saturating_mul(servers)).unwrap_or(self.dials);
+        let favouring_cycle_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+        // The 2x round if other servers wait their turn, or the 4x round for a single server.
+        let target_round = favouring_cycle_start + timing::long_round(servers);
+        self.dials = u32::try_from(target_round.saturating_mul(servers)).unwrap_or(self.dials);
     }
 
     /// Returns the number of dials before the current one, since the last stable connection.

@@ -19,7 +19,7 @@ fn caller(tag: char) -> Owner<char> {
 
 #[test]
 fn an_entry_is_small_enough_to_be_moved_without_memcpy() {
-    // Compilers copy up to 128 bytes in place. Each request is moved six times.
+    // Compilers inline copies of up to 128 bytes. Each request is moved six times.
     assert!(size_of::<Entry<usize>>() <= 128, "{}", size_of::<Entry<usize>>());
 }
 
@@ -130,7 +130,8 @@ fn many_holes_are_closed() {
         send_queue.remove(id(number));
     }
     assert_eq!(send_queue.len(), 1);
-    // Up to `MAX_IGNORED_HOLES` (32) holes may stay. The bound allows about twice that.
+    // Without compaction, 1000 entries would remain. With it, up to `MAX_IGNORED_HOLES` (32) holes
+    // may stay. Any bound a little above that would do.
     assert!(send_queue.entries.len() < 70, "{} entries left for one request", send_queue.entries.len());
     assert_eq!(take_all(&mut send_queue).bytes, frame(&[3; 10]));
 }

@@ -7,7 +7,10 @@
 //! * After a reconnect, the first event of each persistent watch is `Resync`.
 //! * When the session leaves a server deliberately, no request fails with `Lost`.
 //!
-//! Hostile servers corrupt their replies, so order and node state are checked only for honest ones.
+//! Hostile servers corrupt their replies, so order, node state and the prompt arrival of `Resync`
+//! are checked only for honest ones.
+//!
+//! A request fails with `Lost` if its connection ends before the reply, and it is not resent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,9 +59,9 @@ pub(crate) struct Watch {
     pub(crate) kind: WatchKind,
     /// Whether its request has succeeded.
     is_set: bool,
-    /// The state in which replies have shown each node that the watch covers, by path. The watch
-    /// must fire before a reply shows another state.
-    last_read: BTreeMap<String, NodeState>,
+    /// For each covered node, the state that the first reply since the node's last event has shown.
+    /// The watch must fire before a reply shows another state.
+    known_states: BTreeMap<String, NodeState>,
 }
 
 impl Watch {
@@ -92,11 +95,13 @@ pub(crate) struct Ledger {
     /// that events may have been missed.
     awaiting_resync: BTreeSet<u32>,
     last_answered: Option<RequestId>,
+    /// Whether the session has ended, and no other has replaced it yet.
     pub(crate) ended: bool,
-    /// Whether a disconnect has failed a request with `Lost`. That event precedes `Suspended`,
-    /// which gives the cause of the disconnect, so `on_suspended` checks this flag.
+    /// Whether a disconnect has failed a request with `Lost`. The session reports such failures
+    /// first, and the cause of the disconnect afterwards. So they are judged in `on_suspended`.
     has_lost_request: bool,
-    /// Whether a hostile server has replied `Unimplemented`. See `on_suspended`.
+    /// Whether a hostile server has replied `Unimplemented` at any time in this run. If so,
+    /// `on_suspended` tolerates lost requests.
     saw_hostile_unimplemented: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) unreadable_child_zxids: BTreeSet<i64>,
@@ -105,7 +110,8 @@ pub(crate) struct Ledger {
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
-    /// Requests that the caller tried to withdraw after they were sent. They stay pending.
+    /// Requests that the caller tried to withdraw after they were sent. Each still gets an
+    /// `Event::Reply`, so it stays in `pending`.
     pub(crate) withdrawn_too_late: BTreeSet<u32>,
 }
 
@@ -119,7 +125,7 @@ impl Ledger {
     }
 
     pub(crate) fn on_watch(&mut self, watch: u32, id: WatchId, path: String, kind: WatchKind) {
-        self.watches.insert(watch, Watch { id, path, kind, is_set: false, last_read: BTreeMap::new() });
+        self.watches.insert(watch, Watch { id, path, kind, is_set: false, known_states: BTreeMap::new() });
     }
 
     /// Notes that a request was withdrawn, and its watch with it.
@@ -168,8 +174,8 @@ impl Ledger {
                 assert!(!self.ended, "a reply after the end");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
-                // Withdrawing a request that waits for a resend also fails it with `Lost`. The next
-                // disconnect is not to blame for that.
+                // `Lost` has a second cause: a request waits to be resent after a reconnect, and
+                // the caller withdraws it. That must not count against the next disconnect.
                 let was_withdrawn = self.withdrawn_too_late.remove(&tag);
                 if matches!(result, Err(RequestError::Lost)) && !was_withdrawn {
                     self.has_lost_request = true;
@@ -180,6 +186,7 @@ impl Ledger {
             Event::State(State::Connected { .. }) => self.on_connected(),
             Event::State(State::Suspended { cause, .. }) => self.on_suspended(&cause),
             Event::State(State::Ended(_)) => self.on_ended(),
+            // A new session replaces one that has ended.
             Event::State(State::Connecting) => self.ended = false,
             Event::State(_) | Event::LinkFailed { .. } | Event::Challenge { .. } => {}
             other => panic!("unexpected variant: {other:?}"),
@@ -192,7 +199,7 @@ impl Ledger {
         for (tag, watch) in &mut self.watches {
             if watch.is_set && watch.kind.is_persistent() {
                 // Persistent watches get no events for changes during the outage.
-                watch.last_read.clear();
+                watch.known_states.clear();
                 self.awaiting_resync.insert(*tag);
             }
         }
@@ -200,15 +207,16 @@ impl Ledger {
 
     /// Asserts that a deliberate disconnect has lost no request.
     ///
-    /// There is one exception. An `Unimplemented` reply makes the session leave the server. An
-    /// honest server gives that reply to the first use of an operation, so the session holds back
-    /// writes until the first use is answered. A hostile server can give it at any time, even when
-    /// writes are in flight.
+    /// A hostile server can force an exception. The session leaves a server that replies
+    /// `Unimplemented`. An honest one does so only on the first use of an operation, and the
+    /// session has no writes in flight then. A hostile one can do so at any time, so the session
+    /// cannot avoid losing writes.
     fn on_suspended(&mut self, cause: &DisconnectReason) {
         let is_deliberate = *cause == DisconnectReason::Left;
         if is_deliberate && !self.saw_hostile_unimplemented {
             assert!(!self.has_lost_request, "left with requests in flight");
         }
+        // No `Resync` is due until the next connection.
         self.awaiting_resync.clear();
         self.has_lost_request = false;
     }
@@ -269,15 +277,15 @@ impl Ledger {
             self.watches.remove(&tag);
         } else if let Some(watch) = self.watches.get_mut(&tag) {
             watch.is_set = true;
-            watch.last_read.extend(shown);
+            watch.known_states.extend(shown);
         }
     }
 
     /// Asserts that every change that a reply shows was reported to the node's watchers.
     fn assert_nothing_was_missed(&mut self, path: &str, state: NodeState) {
         for (tag, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.covers(path)) {
-            let Some(known) = watch.last_read.get(path).copied() else {
-                watch.last_read.insert(path.to_owned(), state);
+            let Some(known) = watch.known_states.get(path).copied() else {
+                watch.known_states.insert(path.to_owned(), state);
                 continue;
             };
             let known = watch.watched_part(known);
@@ -318,7 +326,7 @@ impl Ledger {
             // Forget the node's state, because its change is now reported. The event's path lacks
             // the chroot, so match by suffix. That may forget too much (everything, for `/`), which
             // only makes the check more lenient.
-            watch.last_read.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
+            watch.known_states.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
         }
     }
 

@@ -3,6 +3,7 @@
 //! `run` takes random steps: calls of the application (`caller.rs`), partial I/O (`network.rs`),
 //! faults, and jumps in time. The `Ledger` checks every event. At the end, the session runs without
 //! faults until it is idle, and must close without leaking anything. A *link* is one connection.
+//! `wanted_link` returns the one that the session currently uses or dials.
 
 use std::{
     collections::BTreeMap,
@@ -32,8 +33,8 @@ const STEPS: usize = 500;
 const MAX_ITERATIONS_UNTIL_IDLE: usize = 2_000;
 const MAX_ITERATIONS_UNTIL_CLOSED: usize = 200;
 
-/// How long the session must stay idle before the final checks. It covers a heartbeat, which is due
-/// after a quarter of the 9 s session timeout.
+/// How long the session must stay idle before the final checks. It covers a heartbeat, which shows
+/// that the link still works, and is due after a quarter of the 9 s session timeout.
 const IDLE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +136,10 @@ impl RandomRun {
 
     fn poll_some_events(&mut self) {
         for _ in 0..self.rng.choose(&[1, 3, usize::MAX]) {
-            let Some(event) = self.session.poll_event() else { return self.ledger.on_drained() };
+            let Some(event) = self.session.poll_event() else {
+                self.ledger.on_drained();
+                return;
+            };
             self.on_event(event);
         }
     }
@@ -266,6 +270,7 @@ impl RandomRun {
     }
 
     /// Disconnects. If the client accepts read-only servers, also starts or ends a partition.
+    /// Partitioned servers are read-only, so any other client could not reconnect.
     fn toggle_partition(&mut self) {
         if self.session.config().read_only {
             self.ensemble.is_partitioned = !self.ensemble.is_partitioned;
@@ -315,7 +320,8 @@ impl RandomRun {
             self.add_to_transcript(format_args!("{wants:?} {probe:?} {deadline:?} {numbers:?} {valid_until:?}"));
         }
         let limits = &self.session.config().limits;
-        // The slack allows for the session's own requests, such as setWatches.
+        // The session's own requests, such as `setWatches`, may exceed the limit. 100 is only a
+        // generous allowance for them.
         assert!(in_flight <= limits.in_flight_requests + 100, "{in_flight} in flight");
         assert!(watches <= limits.watches);
     }
@@ -338,7 +344,8 @@ impl RandomRun {
     /// server unanswered, `close_and_check_for_leaks` reports it.
     fn run_until_idle(&mut self) {
         if self.behaviour == ServerBehaviour::Hostile {
-            // The current link may still carry corrupted bytes, so start with a new one.
+            // Only the random steps corrupt bytes, but the current link may still carry some. So
+            // start with a new one.
             self.break_link();
         }
         let mut last_idle_link = None;

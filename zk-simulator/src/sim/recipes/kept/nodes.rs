@@ -12,6 +12,9 @@
 //! * At rest, after all faults have ended, each handle's state must match the tree.
 //!
 //! The `count` calls only record which situations a run has covered.
+//!
+//! A task is a `Worker`. Its `shared` field is the `Keepers`, which all processes have in
+//! common.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +87,7 @@ struct NodeChoice {
 }
 
 struct Node {
+    /// Unique in the run. It makes the node's path and data recognisable.
     number: u64,
     kind: Kind,
     handle: Kept,
@@ -130,6 +134,7 @@ struct Keepers {
 
 impl Script for Keepers {
     const CHECK: &'static str = "kept";
+    // Stall servers often, so that a lost write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
@@ -181,7 +186,8 @@ impl Entry<Node> {
             KeptState::Present(presence) => {
                 let node = oracle.node(&presence.path);
                 let Some(found) = node else { return violation("it is not there", None) };
-                let owner = if self.kind == Kind::Persistent { SessionId(0) } else { session };
+                let no_owner = SessionId(0);
+                let owner = if self.kind == Kind::Persistent { no_owner } else { session };
                 if found.owner != owner || found.czxid != presence.created {
                     return violation("it is another one", node);
                 }
@@ -211,9 +217,12 @@ impl Entry<Node> {
 impl Worker<Keepers> {
     async fn keep_nodes(self, competes_for_shared: bool) {
         while self.is_active() {
+            self.count_atomic_replace();
             let node = self.keep_random_node(competes_for_shared);
             self.use_node(&node).await;
-            // Two processes that steal the node from each other would never come to rest.
+            // Once the faults have ended, keep the node, so that `check_at_rest` has something to
+            // check. The exception is `Steal`: two processes that steal the node from each other
+            // would never come to rest.
             let stays_until_shutdown = node.kind != Kind::Shared(OnForeign::Steal) && self.have_faults_ended();
             if stays_until_shutdown {
                 self.count("kept at rest");
@@ -252,13 +261,17 @@ impl Worker<Keepers> {
         }
     }
 
-    fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
+    /// Only tasks can count coverage. So the ledger sets a flag when it sees an atomic replacement
+    /// of any node, and the next task that calls this counts it.
+    fn count_atomic_replace(&self) {
         let mut ledger = self.shared.ledger.borrow_mut();
-        // Only tasks can count coverage. So the ledger leaves a flag when it sees an atomic
-        // replacement of any node, and the next task that gets here counts it.
         self.count_if(ledger.saw_atomic_replace, "replaced in one transaction");
         ledger.saw_atomic_replace = false;
+    }
 
+    /// Starts a `KeptNode` with random options, and registers it for `check_at_rest`.
+    fn keep_random_node(&self, competes_for_shared: bool) -> Rc<Entry<Node>> {
+        let mut ledger = self.shared.ledger.borrow_mut();
         let number = ledger.next_number();
         let NodeChoice { kind, path, predecessor } = self.choose_node(number, competes_for_shared);
         let path_or_tag = if kind == Kind::Sequential { path::name(&path).to_owned() } else { path.clone() };
@@ -277,6 +290,7 @@ impl Worker<Keepers> {
                 if self.once_in(2) {
                     builder = builder.protected();
                 }
+                // The ledger detects duplicate nodes by their common tag.
                 ledger.sequential_tags.insert(path_or_tag.clone());
             }
             Kind::Persistent => builder = builder.mode(KeptMode::Persistent),
@@ -306,11 +320,13 @@ impl Worker<Keepers> {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
-                    // `established` waits until the node exists. That can take long, as for an
-                    // inherited path, so cancel it at a random early point.
+                    // `established` waits until the node exists. An inherited path can delay that
+                    // until the predecessor's session expires, so cancel the call at a random early
+                    // point. Any small number of polls would do.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
+                // Ends the recipe's back-off, if it is in one.
                 4 => node.handle.retry(),
                 _ => {}
             }
@@ -377,11 +393,13 @@ impl Worker<Keepers> {
     async fn release_randomly(&self, Node { kind, handle, path_or_tag, .. }: Node) {
         self.note(|| format!("lets go of {path_or_tag} in {:?}", handle.state()));
         match self.below(4) {
+            // An ephemeral node that is left would count as a leak in `check_at_rest`.
             0 if kind == Kind::Persistent => {
                 handle.leave();
                 self.count("left");
             }
             0 => {
+                // The node must not leak even if `remove` is cancelled after a few polls.
                 let is_cancelled = self.cancel_within_polls(6, handle.remove()).await.is_none();
                 self.count_if(is_cancelled, "removal given up");
             }
