@@ -1,4 +1,5 @@
 //! Tests parsing and printing ACLs as text: entries `scheme:id:permissions`, separated by commas.
+//! The permissions are letters from `cdrwa`: create, delete, read, write and admin.
 //!
 //! An id may itself contain colons and commas. For example, the id of an `x509` entry is a
 //! certificate's *subject*, such as `CN=app,O=Lab`. `str::parse` takes one entry literally.
@@ -10,6 +11,7 @@ use super::*;
 
 #[test]
 fn entries_survive_a_round_trip() {
+    // The id of `auth` is empty, and that of `ip` is the IPv6 address `::1`.
     for entry in ["world:anyone:cdrwa", "auth::cdrwa", "digest:bob:aGFzaA==:rw", "ip:::1:r", "world:anyone:"] {
         assert_eq!(entry.parse::<Acl>().unwrap().to_string(), entry);
     }
@@ -24,11 +26,12 @@ fn invalid_entries_are_refused() {
 }
 
 #[test]
-fn a_list_is_split_at_commas_outside_of_subjects() {
+fn a_list_is_split_between_entries_but_not_at_commas_in_ids() {
     let entries = [
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
-        // The password is `p,w`.
+        // The password is `p,w`. No entry ends at its comma, because `p` is not a permission.
         "auth:bob:p,w:cdrwa",
+        // Here `rw` are valid permissions, so the next comma does end the entry.
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
         "x509:CN=system:node:b,O=system:nodes:a",
@@ -50,6 +53,7 @@ fn a_subject_gets_the_spelling_of_java() {
         ("cn=app ; s=CA", "CN=app,ST=CA"),
         // Spaces around `=` identify OpenSSL's output, which has the reverse of Java's order.
         ("O = Lab, CN = app", "CN=app,O=Lab"),
+        // Spaces around `+`, which joins attributes, are dropped. Those inside a value are kept.
         ("CN=a + OU=b  c", "CN=a+OU=b  c"),
         // Java uses backslashes instead of quotes, and does not escape UTF-8.
         (r#"CN=a, O="Lab, Inc.""#, r"CN=a,O=Lab\, Inc."),
@@ -98,14 +102,17 @@ fn a_list_is_read_as_zkcli_prints_it() {
 fn an_entry_that_may_be_two_is_refused() {
     for bad in [
         "sasl:kafka:cdrwa world:anyone:r",
+        // `own` stands for a custom scheme.
         "sasl:kafka:cdrwa;own:bob:r",
         "sasl:kafka:cdrwaworld:anyone:r",
+        // A literal backslash and `n`, typed in place of a line break.
         "sasl:kafka:cdrwa\\nworld:anyone:r",
         "sasl:kafka:cdrwa.world:anyone:r",
         "sasl:kafka:cdrwa:world:anyone:r",
         "sasl:kafka world:anyone:r",
         // `cdrwa,world` could be a password, but it begins like permissions.
         "auth:bob:cdrwa,world:r",
+        // Likewise, `a:cdrwa` could be the value of `CN`, but it ends like an entry.
         "x509:CN=a:cdrwa,CN=b:r",
     ] {
         assert_eq!(Acl::parse_list(bad), Err(AclError::Ambiguous), "{bad}");
@@ -113,7 +120,7 @@ fn an_entry_that_may_be_two_is_refused() {
 }
 
 #[test]
-fn a_mistyped_entry_does_not_merge_with_the_next() {
+fn a_list_with_an_empty_or_incomplete_entry_is_refused() {
     let with_empty_entry = ["", " ", "auth::r,", ",auth::r"];
     // The first entry lacks valid permissions. Its id must not extend to the final `:r`.
     let with_bad_permissions = ["sasl:bob,auth::r", "sasl:bob:x,auth::r", "x509:CN=a,auth::r"];

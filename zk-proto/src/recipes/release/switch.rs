@@ -49,7 +49,7 @@ impl ReleaseWrite {
             Self::Publish => match ReleaseState::decode(&release.data)? {
                 ReleaseState::Published(_) => Some(Verdict::Applied(())),
                 ReleaseState::Writing => Some(Verdict::NotApplied),
-                // The flag for deletion has overwritten the earlier state.
+                // A client has flagged the release for deletion, which overwrites its state.
                 ReleaseState::Leaving => None,
             },
             // A higher version proves nothing: another client may have raised it.
@@ -70,12 +70,19 @@ pub(super) struct Switch<'a> {
 
 impl Store {
     /// Sets the pointer in one transaction with `ops`, which carry out the `release_write`.
+    ///
+    /// After a lost reply, unchanged nodes prove nothing while the lost copy may still arrive. So
+    /// [`conditional::write`] forces a decision with a resend. Both copies expect the same pointer,
+    /// so the first to succeed makes the other fail for good ([`ResendEffect::Permanent`]).
+    ///
+    /// Returns `Retry` if the required session has ended. The caller must then start over.
     pub(super) async fn switch(
         &self,
         retries: &RetryLoop<'_>,
         switch: &Switch<'_>,
         ops: &[Op<'_>],
     ) -> Result<WriteAttempt, Error> {
+        // A `Guid` needs a session, so this may wait for one.
         let Some(guid) = retries.within_deadline(Guid::in_any_session(&self.client)).await? else {
             return Ok(WriteAttempt::TimedOut);
         };
@@ -90,11 +97,8 @@ impl Store {
             }
         };
         loop {
-            // After a lost reply, `write` runs `check`, and resends if the lost copy may still
-            // arrive. `Permanent` tells it that once a resend has changed the pointer, the lost
-            // copy can never succeed.
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
-                // Not applied, but no conflict either. Retry unless the required session has ended.
+                // Not applied, and no conflict. `send` has already backed off if necessary.
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
@@ -118,9 +122,9 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // Only a server's answer settles a lost write, so a resend may use a later session. That is
-        // safe: `ops` delete an ephemeral node of the required session (see `draft`), so they fail
-        // if the server has expired that session.
+        // The first copy fails locally if the required session has ended. A resend must reach a
+        // server even then, because only its answer settles the lost copy. That is safe: `ops`
+        // delete an ephemeral node of that session, so they fail once the server has expired it.
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }
@@ -136,7 +140,7 @@ impl Store {
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
         match failure.error {
-            // Another client has written first, or the server has deleted an empty parent node.
+            // Another client has written first, or the server has deleted an empty container node.
             ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode => Ok(WriteAttempt::Conflict),
             code => Err(Error::Server(code)),
         }

@@ -5,6 +5,9 @@
 //! connection or dial ends with `Silence` if it times out, and with `Hangup` if the transport fails
 //! without an error text.
 //!
+//! A server without a leader closes handshakes. If that explanation fits, the cause is "no-quorum".
+//! Otherwise the client reports only the symptom, "handshakes-closed".
+//!
 //! The servers are "a", "b" and "c". All times are in seconds. The client last heard from its
 //! server (by default "a") at 10 s, with a session timeout of 6 s, and has then lost the
 //! connection.
@@ -21,6 +24,9 @@ fn at(seconds: u32) -> Instant {
 }
 
 /// The lost connection. The client has reconnected since.
+///
+/// TCP's counters (`delivery`) are unknown. So `is_server_silent`, which means that TCP has
+/// acknowledged all bytes but no reply came, is false even after a `Silence`.
 fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     LostLink {
         link: LinkId(1),
@@ -45,7 +51,8 @@ fn quick_failures(server: &str, stage: Stage, times: u32) -> FactKind {
     FactKind::DialsFailed { server, stage: Some(stage), reason, took, total_time: took * times, times }
 }
 
-/// "b" has closed connections during the handshake, as a server without a leader does.
+/// "b" has closed connections during the handshake, as a server without a leader does. Unless a
+/// test says otherwise, any `times` above 1 would do.
 fn closed_handshakes(times: u32, last: Instant) -> Fact {
     Fact { at: last, kind: quick_failures("b", Stage::Handshake, times) }
 }
@@ -55,6 +62,7 @@ fn refused(server: &str) -> Fact {
     Fact { at: at(11), kind: quick_failures(server, Stage::Connect { addresses: 1 }, 1) }
 }
 
+/// One dial that got no answer. `stage` is how far it got, or `None` if that is unknown.
 fn timed_out(server: &str, stage: Option<Stage>, took: Duration) -> FactKind {
     FactKind::DialsFailed { server: Server::new(server, 1), stage, reason: Silence, took, total_time: took, times: 1 }
 }
@@ -72,6 +80,7 @@ fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
 #[test]
 fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
     let verdict = |unacknowledged, retransmissions| {
+        // The last acknowledgement was 4 s before the disconnect.
         let delivery = Delivery { unacknowledged, retransmissions, last_acknowledged: SECOND * 4 };
         let lost = LostLink { delivery: Some(delivery), ..lost(Silence, at(14)) };
         diagnose_until(&[], &lost, at(14))
@@ -111,8 +120,8 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
-    // Two of three servers are a majority. That counts as a lost quorum if the outage lasts at
-    // least 2 s, a third of the timeout.
+    // Two of three servers are a majority. The client blames the quorum only for an outage that
+    // uses up a substantial part of the timeout: at least a third, or 2 s.
     assert_eq!(cause(&["b", "a"], 20), "no-quorum");
     // Here the client has reconnected at once, so "c" must have been serving.
     assert_eq!(cause(&["b", "a"], 11), "server-closed", "the third one serves");
@@ -122,10 +131,11 @@ fn servers_are_down_only_if_each_of_them_refuses() {
 fn the_longer_of_a_silence_and_an_election_is_the_cause() {
     let silent = lost(Silence, at(14));
 
-    // The silence takes 4 s. The election then takes 2 s in the first case, and 6 s in the second.
+    // The silence takes 4 s, and the election only 2 s.
     let Verdict { cause, .. } = diagnose_until(&[closed_handshakes(5, at(16))], &silent, at(16));
     assert!(matches!(cause, LossCause::ServerSilent { .. }), "{cause}");
 
+    // Now the election, which a probe confirms, takes 6 s.
     let Verdict { cause, .. } = diagnose_until(&[no_leader(at(14)), closed_handshakes(30, at(20))], &silent, at(20));
     assert!(matches!(cause, LossCause::ElectionTooLong { .. }), "{cause}");
 }
@@ -182,8 +192,9 @@ fn an_attempt_that_fails_at_once_is_classified_by_its_error_text() {
         ("Connection timed out (os error 110)", Obstacle::Unreachable),
     ] {
         let reason = Transport(text.into());
+        let unknown_stage = None;
         assert_eq!(
-            obstacle::of_attempt(&Server::new("a", 1), None, &reason, Duration::ZERO).obstacle,
+            obstacle::of_attempt(&Server::new("a", 1), unknown_stage, &reason, Duration::ZERO).obstacle,
             expected,
             "{text}"
         );
@@ -225,10 +236,10 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
 }
 
 #[test]
-fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
-    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client is
-    // still disconnected. Had it reconnected, it would not blame the lookup: no dial of "a" has
-    // failed, so nothing would show that the error kept it from all servers.
+fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections() {
+    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client must
+    // still be disconnected: after a reconnect, it blames an error only if every server has failed
+    // a dial, because any other server may have been reachable all along.
     let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
     let cause = |failed_lookups| {
         let kind = quick_failures("c", Stage::Lookup, failed_lookups);

@@ -14,7 +14,7 @@
 //! A recursive watch cannot carry a child watch, because it omits children that the session may not
 //! read. It may also have replaced the path's persistent watch, which then cannot carry one either.
 //!
-//! One-shot watches are carried on every server version.
+//! One-shot watches are carried on every version. The client recognizes 3.9 only by its events.
 //!
 //! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
 //! reply, it is `Abandoned`, but the server still sets it.
@@ -37,8 +37,8 @@ pub(in crate::session) enum WireMode {
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
-    /// The lookup depends on this registry's hash key, so it is valid only for this registry. Get
-    /// that from `Watches::get_or_create`, not from `Deref`, which may return a placeholder.
+    /// The lookup is valid only for this registry, so call this on `Watches::get_or_create()`.
+    /// `Deref` may return a placeholder registry.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
@@ -49,7 +49,7 @@ impl<W: Clone> Registry<W> {
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // The server still sets an abandoned persistent watch, so it counts as a carrier.
+            // Even an abandoned watch can be a carrier, but only if it is persistent.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
                 kinds.insert(watch.requested_kind());
             }
@@ -59,7 +59,7 @@ impl<W: Clone> Registry<W> {
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     pub(super) fn wire_mode_beside(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
-        // The carrier may still be pending, and a server before 3.6 will refuse it.
+        // With `persistent_unsupported` (before 3.6), the server will refuse a pending carrier.
         if !can_carry(kinds, kind) || self.persistent_unsupported {
             return WireMode::AsRequested;
         }
@@ -82,6 +82,7 @@ impl<W: Clone> Registry<W> {
     ) -> WatchId {
         let path = self.paths.add(lookup, server_path);
         if kind == WatchKind::PersistentRecursive {
+            // These limit the search for recursive watches among the ancestors of an event's path.
             self.recursive.count += 1;
             self.recursive.max_path_len = self.recursive.max_path_len.max(server_path.len());
         }
@@ -92,13 +93,18 @@ impl<W: Clone> Registry<W> {
 
     /// Returns whether the request for the pending watch `id` must be sent even if its caller
     /// withdraws it.
+    ///
+    /// That holds for a carrier, and in one more case. A server has separate tables for data and
+    /// child watches, each with its own mode per path. A persistent watch is in both. Suppose that:
+    ///
+    /// 1. `/a` has a persistent watch, and a recursive watch is queued.
+    /// 2. A child watch is queued next. It has no carrier, so its read has the watch flag.
+    ///
+    /// That read replaces the persistent watch in the child table. The client must then derive the
+    /// persistent watch's child events from the recursive watch, so it still needs that one.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        // Suppose `/a` has a persistent watch, and a recursive and then a child watch are queued.
-        // The child watch has no carrier, so its read has the watch flag. It will replace the
-        // persistent watch in the server's separate table of child watches. The recursive watch is
-        // then the only source of the persistent watch's child events.
         let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
         is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
     }

@@ -28,7 +28,8 @@ fn read(sizer: &mut ReadBufferSizer, input: &mut BytesMut, mut bytes: usize) -> 
     reads
 }
 
-/// The sizer frees a buffer only if it is more than one growth step above the target.
+/// After 16 small reads in a row, the sizer frees the buffer, but only if it is more than one
+/// growth step above the target.
 #[track_caller]
 fn assert_has_shrunk(input: &BytesMut) {
     let max_kept = ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM;
@@ -56,8 +57,9 @@ fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
     read(&mut sizer, &mut input, CONNECT_RESPONSE_BYTES);
-    // The driver calls `shrink_if_quiet` whenever its timer fires. It takes two calls to see that
-    // only heartbeats have arrived in between.
+    // These replies fit into `IDLE_ROOM`, so the buffer must stay that small. As in the driver,
+    // each heartbeat's timer calls `shrink_if_quiet`. It acts from the second call on, when it
+    // knows that only a heartbeat has arrived since the first.
     for _ in 0..2 {
         sizer.shrink_if_quiet(&mut input);
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
@@ -92,7 +94,7 @@ fn the_beginning_of_a_large_frame_stays_where_it_is() {
 fn memory_for_large_frames_is_kept_until_reads_become_small() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
-    // Raise the target to 4 KiB, so that it can shrink later.
+    // Start with a busy connection: this raises the target to 4 KiB.
     read(&mut sizer, &mut input, 5000);
     // The session has reserved room for a large frame, which a slow network delivers in pieces.
     // The buffer is far above the target, but stays, because these reads are not small.
@@ -101,7 +103,8 @@ fn memory_for_large_frames_is_kept_until_reads_become_small() {
     input = BytesMut::with_capacity(reserved_bytes);
     for _ in 0..ENOUGH_READS_TO_SHRINK {
         sizer.make_room(&mut input);
-        sizer.record_read(piece_bytes, reserved_bytes);
+        let room = reserved_bytes;
+        sizer.record_read(piece_bytes, room);
         assert!(input.capacity() >= reserved_bytes);
     }
 

@@ -4,7 +4,7 @@
 //! has resent it. The guard also has to delete the node of such a *late create*.
 //!
 //! The guard starts out assuming the worst: `to_delete` says how to search for its node, and
-//! `late_create` has a tracker for a late create. These methods narrow or clear both.
+//! `late_create` tracks whether a server has stalled since. These methods narrow or clear both.
 
 use super::OwnNode;
 use crate::{
@@ -39,9 +39,9 @@ impl OwnNode {
         match &result {
             Ok(_) => self.forget_late_create_if_impossible(attempts),
             Err(WriteError::Failed(error)) => {
-                // The node is ephemeral, so it ends with its session.
-                let has_no_node = error.is_certainly_not_applied() || ErrorClass::of(error) == ErrorClass::SessionOver;
-                if has_no_node {
+                let has_ended_with_session = ErrorClass::of(error) == ErrorClass::SessionOver;
+                // Either the ephemeral node was never created, or the server deletes it.
+                if error.is_certainly_not_applied() || has_ended_with_session {
                     self.to_delete = None;
                 }
             }
@@ -60,14 +60,17 @@ impl OwnNode {
             // The only copy of the create has arrived.
             self.late_create = None;
         } else if let Some(tracker) = self.late_create() {
-            // Only a stalled server delivers a create late. Forget it if none has stalled.
+            // `tracker` is a copy from the field. It clears the field if no server has stalled.
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
 
-    /// Like [`create`](Self::create), but gives up after a few disconnects: a server closes the
-    /// connection each time that it gets oversized data. `send` receives the [`DisconnectCount`] so
-    /// far. It must pass that to the session, which judges whether this write is the cause.
+    /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
+    /// oversized data does.
+    ///
+    /// `send` must pass its argument, the number of such disconnects so far, to the session. The
+    /// session judges whether the write may have caused the next one. [`DisconnectCount`] counts
+    /// those, and reports `LostTooOften` at its limit.
     ///
     /// # Errors
     ///
@@ -104,8 +107,8 @@ impl OwnNode {
     }
 
     /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
-    /// and `reservation` tells them that it is in use. From now on, the client also searches this
-    /// prefix for [orphans], the nodes that no guard owns.
+    /// because sequence numbers restart if the parent is recreated. `reservation` marks the node as
+    /// in use, so that the search of this prefix for [orphans] (nodes without a guard) skips it.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         orphans::record_created_nodes(
@@ -123,7 +126,7 @@ impl OwnNode {
     /// token in its data identified it. The `czxid` is safer, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
-        // If another caller of this client has reserved the node, keep using the token.
+        // Reserving fails if another task has found and reserved the node. Then keep the token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }

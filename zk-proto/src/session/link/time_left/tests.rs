@@ -1,8 +1,8 @@
 //! Tests how the time until expiry limits back-offs and attempts to reconnect.
 //!
-//! A *round* is one attempt at each server. A server is *silent* if its last attempt got no answer.
-//! The *budget* is the time left minus a reserve of 1 s. The *ordinary* back-off is the one that
-//! the client would use if the session could not expire.
+//! An *attempt* (or dial) tries to connect to one server, and a *round* is one attempt at each. A
+//! server is *silent* if its last attempt got no answer. The client plans with a *budget*: the time
+//! left, minus a reserve of 1 s for clock differences and delayed replies.
 //!
 //! Most limits are constants in `timeout_fractions`. Comments give their values for [`TIMEOUT`].
 
@@ -10,15 +10,31 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(16);
 
-/// How long the last link took to connect. Zero never extends an attempt.
+/// How long the last link took to connect. After a slow connect, attempts get extra time. Zero
+/// keeps that rule out of the tests that are not about it.
 const FAST_CONNECT: Duration = Duration::ZERO;
 
 fn at(seconds: u64) -> Instant {
     Instant::ORIGIN + Duration::from_secs(seconds)
 }
 
+/// A session that this process has created itself, and that has no guards, such as held locks.
 fn time_left(left_ms: u64) -> TimeLeft {
     TimeLeft { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guards_left: None }
+}
+
+/// Asserts the back-off in milliseconds, for many seeds.
+///
+/// The *ordinary* back-off, here 5 s, is the one that the client would use if the session could not
+/// expire. If the time left requires a lower limit, the client waits for a random 50 to 100 % of
+/// that limit, so that clients do not all dial at once.
+#[track_caller]
+fn assert_backoff(time_left: TimeLeft, round: Round, expected_ms: core::ops::RangeInclusive<u128>) {
+    let ordinary = Duration::from_secs(5);
+    for seed in 0..=255 {
+        let backoff = time_left.backoff(ordinary, round, &mut Rng::new([seed; 32]));
+        assert!(expected_ms.contains(&backoff.as_millis()), "{time_left:?}, {round:?}: {backoff:?}");
+    }
 }
 
 #[test]
@@ -27,7 +43,8 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
     let link_lost = at(104);
     let left = |now| TimeLeft::new(TIMEOUT, last_confirmed, link_lost, at(now)).map(|time_left| time_left.left);
 
-    // The time left counts down to the earliest possible expiry, at 100 + 16 s.
+    // The server last heard from the client at some point between 100 and 104 s. The time left
+    // counts down to the earliest possible expiry, at 100 + 16 s.
     assert_eq!(left(104), Some(Duration::from_secs(12)));
     assert_eq!(left(115), Some(Duration::from_secs(1)));
     // It stays zero while the session may still be alive: until 104 + 16 s, plus a server tick of
@@ -37,39 +54,31 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
     assert_eq!(left(128), None);
 }
 
+/// A new round must start within half of the budget, so that there is still time for it. After a
+/// round, the back-off is limited to the rest of that *interval*.
 #[test]
-fn a_round_is_cut_to_half_of_what_is_left() {
-    let over = |took_ms| Round::Over { took: Duration::from_millis(took_ms) };
-    // Times are milliseconds. The interval between rounds is half the budget: 2,000 with 5,000
-    // left. Once a round is `Over`, the client waits for the rest of it, minus up to half as
-    // jitter.
-    struct Case {
-        left: u64,
-        round: Round,
-        min_ms: u128,
-        max_ms: u128,
-    }
-    let ordinary = Duration::from_secs(5);
-    let table = [
-        // The interval of 6,000 exceeds the ordinary back-off, which is the maximum.
-        Case { left: 13_000, round: over(0), min_ms: 3_000, max_ms: 5_000 },
-        Case { left: 5_000, round: over(0), min_ms: 1_000, max_ms: 2_000 },
-        Case { left: 5_000, round: over(1_500), min_ms: 250, max_ms: 500 },
-        // Even an overlong round is followed by an eighth of the interval.
-        Case { left: 5_000, round: over(9_000), min_ms: 125, max_ms: 250 },
-        // `MIN_ROUND_INTERVAL` is 800.
-        Case { left: 0, round: over(0), min_ms: 400, max_ms: 800 },
-        // While a round is `Open`, there is a back-off between its dials. Its servers (`targets`)
-        // share a quarter of the interval for that, but get at least 10 each, before jitter.
-        Case { left: 5_000, round: Round::Open { targets: 5 }, min_ms: 50, max_ms: 100 },
-        Case { left: 0, round: Round::Open { targets: 1_000 }, min_ms: 5, max_ms: 10 },
-    ];
-    for Case { left, round, min_ms, max_ms } in table {
-        for seed in 0..=255 {
-            let backoff = time_left(left).backoff(ordinary, round, &mut Rng::new([seed; 32]));
-            assert!((min_ms..=max_ms).contains(&backoff.as_millis()), "{left} ms, {round:?}: {backoff:?}");
-        }
-    }
+fn the_next_round_starts_within_half_of_the_budget() {
+    let round_took = |millis| Round::Over { took: Duration::from_millis(millis) };
+
+    // The interval is 6 s, so the ordinary back-off of 5 s fits, and is used unchanged.
+    assert_backoff(time_left(13_000), round_took(0), 5_000..=5_000);
+    // With 5 s left, the budget is 4 s and the interval 2 s.
+    assert_backoff(time_left(5_000), round_took(0), 1_000..=2_000);
+    assert_backoff(time_left(5_000), round_took(1_500), 250..=500);
+    // Even after an overlong round, an eighth of the interval remains, to spread clients out.
+    assert_backoff(time_left(5_000), round_took(9_000), 125..=250);
+    // The interval is never less than 800 ms (`MIN_ROUND_INTERVAL`).
+    assert_backoff(time_left(0), round_took(0), 400..=800);
+}
+
+/// A round is `Open` until each of its servers (`targets`) has had an attempt. The back-offs
+/// between those attempts share a quarter of the interval, which leaves most of it for connecting.
+#[test]
+fn backoffs_within_a_round_share_a_quarter_of_the_interval() {
+    // An interval of 2 s / 4 / 5 servers = 100 ms.
+    assert_backoff(time_left(5_000), Round::Open { targets: 5 }, 50..=100);
+    // `SHORTEST_BACKOFF` (10 ms) keeps a long server list from causing a busy loop.
+    assert_backoff(time_left(0), Round::Open { targets: 1_000 }, 5..=10);
 }
 
 #[test]
@@ -83,7 +92,7 @@ fn an_ordinary_pause_that_is_short_enough_is_kept() {
 }
 
 /// The budget is split into equal parts: one for each server that is not silent, one for all silent
-/// servers together, and a spare one.
+/// servers together, and one for a retry. A `Candidate` describes the server to be dialled next.
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
     let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, FAST_CONNECT).as_millis();
@@ -92,32 +101,42 @@ fn silent_servers_together_use_up_no_more_than_one_part() {
     let silent = Candidate { is_silent: true, ..only_responsive };
     let one_of_many_silent = Candidate { is_silent: true, silent_servers: 100, servers: 101 };
 
+    // With 13 s left, the budget is 12 s.
     assert_eq!(attempt(13_000, responsive), 3_000, "one of four parts");
     assert_eq!(attempt(13_000, only_responsive), 4_000, "one of three parts");
     assert_eq!(attempt(13_000, silent), 2_000, "half of such a part");
-    // `MIN_ATTEMPT_BUDGET` is 1,600 ms, divided by 3 parts and by 2 silent servers.
+    // With no time left, the session may still be alive. So the client plans with 1,600 ms
+    // (`MIN_ATTEMPT_BUDGET`), here divided by 3 parts and by 2 silent servers.
     assert_eq!(attempt(0, silent), 266);
     assert_eq!(attempt(0, one_of_many_silent), 50, "`SHORTEST_ATTEMPT`");
 }
 
+/// No other server needs time, so the only one gets a long attempt, in case it is slow. That
+/// attempt ends early enough for a few short retries.
 #[test]
 fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
     for is_silent in [false, true] {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
-        // Every dial gets at least 800 ms (`MIN_ATTEMPT`), so 2,400 ms are held back. With a single
-        // server, they take the place of the 1 s reserve.
+        // An attempt at the only server gets at least 800 ms (`MIN_ATTEMPT`), even if it is silent.
+        // So three retries need 2,400 ms, which also serve as the reserve.
         assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
     }
 }
 
-/// A restarted ensemble keeps old sessions for one more timeout, so a round must fit into that. One
-/// server in each round, here the first, is *favoured* with a long attempt in case it is slow.
+/// The `after_expiry` functions apply once the session should have expired. It may have survived if
+/// the ensemble was down, because a restarted ensemble keeps old sessions for one more timeout. So
+/// a round must fit into that time.
+///
+/// One server in each round, here the first, is *favoured* with a long attempt in case it is slow.
 #[test]
 fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
     for servers in 1..=7 {
         for seed in 0..=255 {
-            let attempt = |place| after_expiry::attempt_timeout(TIMEOUT, servers, place == 0);
+            let attempt = |index| {
+                let is_favoured = index == 0;
+                after_expiry::attempt_timeout(TIMEOUT, servers, is_favoured)
+            };
             let mut rng = Rng::new([seed; 32]);
             let mut backoff = |round| after_expiry::backoff(TIMEOUT, Duration::from_secs(60), round, &mut rng);
             let mut took: Duration = (0..servers).map(attempt).sum();
@@ -134,8 +153,9 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
     }
 }
 
-/// The other process's last contact is unknown, so far less than 16 s may be left. The attempt and
-/// the back-off are therefore each limited to a quarter of the timeout.
+/// A client can *take over* a session that another process has created. It does not know when that
+/// process last reached a server, so far less than 16 s may be left. The attempt and the back-off
+/// are therefore each limited to a quarter of the timeout.
 #[test]
 fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
     let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
@@ -171,8 +191,8 @@ fn guards_shorten_only_attempts_at_silent_servers() {
         |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, FAST_CONNECT);
 
     assert_eq!(attempt(next), session.attempt_timeout(next, FAST_CONNECT));
-    // Each of the three servers would get 333 ms of the guards' 1 s. That is raised to
-    // `MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`, which is 1/40 of the timeout, or 400 ms.
+    // Each of the three servers would get 333 ms of the guards' 1 s. But the client allows 1/40 of
+    // the timeout, or 400 ms, for connecting (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`).
     assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
 }
 

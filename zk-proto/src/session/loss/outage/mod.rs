@@ -38,7 +38,8 @@ impl<'a> Outage<'a> {
     /// Describes the outage up to `until`. An outage is over when the client reconnects, or when
     /// the session ends, in which case `end` is set.
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
-        // A dial explains no outage if the server has answered it, or the client has abandoned it.
+        // A dial explains no outage if the server has answered it (`UnknownSession`), or the client
+        // has abandoned it (`Left`).
         let is_failure =
             |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
@@ -57,14 +58,15 @@ impl<'a> Outage<'a> {
         if self.failures.is_empty() || self.is_limited_to_lost_server() {
             return self.blame_lost_connection();
         }
-        // A single closed handshake adds nothing: the fault that closed the lost connection may
-        // have closed it too.
+        // One closed handshake before a reconnect may mean a brief election, or the same fault that
+        // closed the lost connection. So blame that connection, but not with certainty.
         let is_single_closed_handshake = self.closed_count() == 1 && self.failures.len() == 1;
         if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
         // An outage can have both quick failures and timeouts. Blame the kind that took more time.
         if !self.was_mostly_waiting() {
+            // The most specific evidence comes first. If none fits, try the timeouts after all.
             let quick_failure = self
                 .blame_explicit_error()
                 .or_else(|| self.blame_closed_handshakes(facts))
@@ -86,6 +88,7 @@ impl<'a> Outage<'a> {
     /// Returns whether waiting for answers took more than half of the outage. If attempts fail at
     /// once, most of the time passes in back-offs instead.
     fn was_mostly_waiting(&self) -> bool {
+        // An unreachable host did not answer the TCP connect. Any other timeout counts as slow.
         let waited = self.initial_silence + self.slow_time() + self.unreachable_time();
         waited * 2 > self.initial_silence + self.lasted
     }

@@ -8,6 +8,9 @@
 //! The exception is `/numbers/shared`, to which several tasks of a process add at once. There, the
 //! workload checks only the sum and the values that the additions return.
 //!
+//! Before each call, `call_scope` notes the paths that it uses. That lets the checks tell an error
+//! that the simulator has injected from an unexpected one.
+//!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 mod audit;
@@ -53,7 +56,7 @@ const NUMBERS: [NumberSpec; 4] = [
 ];
 
 /// The index of the number to which several tasks of a process add at once. The recipe may combine
-/// their additions in one write.
+/// their additions in one write. It must be last, because `add` picks among those before it.
 const CONCURRENT_INDEX: usize = NUMBERS.len() - 1;
 
 /// The node from which blocks of ids are allocated.
@@ -114,7 +117,7 @@ struct NumberRecord {
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
     maybe_applied: i64,
-    /// Detects lost updates: no two additions may report the same value.
+    /// Detects lost updates: the number only grows, so no two additions may report the same value.
     ///
     /// `add` records only the result. `add_concurrently` records all of `before..after`, because
     /// the recipe may combine additions. If +2 and +3 share one write from 10 to 15, they must
@@ -143,6 +146,8 @@ struct NumberScript {
 
 impl Script for NumberScript {
     const CHECK: &'static str = "number";
+    // A late write is applied after later requests of its session. It tests whether a recipe
+    // concludes too early that its lost write was not applied.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
@@ -181,6 +186,7 @@ impl Worker<NumberScript> {
         let mut audit = Audit::new(self.client.states());
         let block = NonZeroU32::new(self.choose(&[1, 2, 3, 4])).expect("it is not zero");
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
+        // `transfer` needs the parent of the accounts to exist.
         self.create_empty_nodes(&["/accounts"]).await;
         while self.is_active() {
             // If this guard still exists at the end of the run, a call has hung. The text labels it
@@ -214,7 +220,7 @@ impl Worker<NumberScript> {
         }
     }
 
-    /// Adds to one of the numbers without concurrent additions, and checks the reported outcome.
+    /// Adds to a number that no other task of this process changes, and checks the outcome.
     async fn add(&self, audit: &mut Audit) {
         let index = self.below(CONCURRENT_INDEX);
         let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
@@ -254,7 +260,7 @@ impl Worker<NumberScript> {
     }
 
     /// An exactly-once change may be `Unknown` only if its policy gave up, a server refused the
-    /// resend, or the session or client ended.
+    /// resend, or the session or client ended. `session` is the one in which the call began.
     fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &CallScope, session: Option<SessionId>) {
         let was_refused = self.has_refused_resend(scope);
         let is_allowed =
@@ -351,6 +357,7 @@ impl Worker<NumberScript> {
             error => self.check_error(&scope, error),
         });
         // One transaction writes both accounts, so it is enough to count the writes to one.
+        // `transact` has no choice of effect: it must never apply a transfer twice.
         let commits = audit.check_and_count_commits(self, from, reported, Effect::AtMostOnce);
         match reported {
             Reported::Applied => self.count("transferred"),
@@ -403,6 +410,7 @@ impl Worker<NumberScript> {
     }
 }
 
+/// Returns `None` for invalid data. A missing node is passed as empty data, and counts as 0.
 fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     match layout {
         _ if data.is_empty() => Some(0),
@@ -414,6 +422,9 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 }
 
 /// Returns whether a policy can give up after one failure: it has a deadline, or never retries.
+///
+/// That excludes `attempts(2)`. Only conflicts use up attempts, and the outcome after a conflict is
+/// known, so that limit cannot justify an `Unknown`.
 fn may_give_up(retry: RetryPolicy) -> bool {
     let failures = 1;
     let elapsed = Duration::MAX;

@@ -1,10 +1,14 @@
-//! Unit tests of `recipes::cache::mirror::nodes`.
+//! Tests `Nodes`, which stores the nodes of a cache in a map that is sorted by path.
+//!
+//! `-` sorts before `/`, and `0` directly after it. So `/a-b` and `/a0` lie on either side of the
+//! descendants of `/a`, and catch a range that is too wide.
 
 use super::*;
 
 fn nodes(paths: &[&str]) -> Nodes {
     let node = Arc::new(CachedNode { data: Bytes::new(), stat: Stat::default() });
-    let stored = || StoredNode::new(node.clone(), true);
+    let is_visible = true;
+    let stored = || StoredNode::new(node.clone(), is_visible);
     Nodes { nodes: paths.iter().map(|path| ((*path).into(), stored())).collect(), recent_parent: None }
 }
 
@@ -14,6 +18,7 @@ fn paths<'a>(paths: impl Iterator<Item = &'a Arc<str>>) -> Vec<&'a str> {
 
 #[test]
 fn children_skips_deeper_descendants() {
+    // `/a/d/e/f` must be skipped too, although its parent is not stored.
     let nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a/b0", "/a/d", "/a/d/e/f", "/a0"]);
     for (path, expected) in [
         ("/", &["/a", "/a-b", "/a0"][..]),
