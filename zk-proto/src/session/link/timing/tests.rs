@@ -51,7 +51,8 @@ fn a_configured_limit_is_never_zero() {
     // Zero is raised to 1 ms, so that no attempt times out as it begins.
     let config = Config { link_timeout: Some(Duration::ZERO), ..config() };
     let servers = 3;
-    assert_eq!(link_timeout(&config, seconds(30), servers, FIRST_ROUND), Duration::from_millis(1), "time must pass");
+    let timeout = Duration::from_secs(30);
+    assert_eq!(link_timeout(&config, timeout, servers, FIRST_ROUND), Duration::from_millis(1), "time must pass");
 }
 
 /// Successive rounds get 1, 2, 1 and 4 times a server's share, and then the pattern repeats. The
