@@ -8,7 +8,8 @@
 //! `view.synced()` returns the zxid of the last resync.
 //!
 //! An ACL change causes no event, so caches check their nodes periodically. Tests of permissions
-//! run on two server versions, because 3.9 checks the ACL for `exists` and 3.8 does not.
+//! run on two server versions, because the in-memory 3.9 checks the ACL for `exists` and the
+//! in-memory 3.8 does not. Real servers check it since 3.8.4 and 3.9.2.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 

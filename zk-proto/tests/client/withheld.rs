@@ -91,7 +91,7 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
 
 #[test]
 fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
-    // Unlike 3.8, a 3.9 server checks the ACL for `exists`, and so denies the check itself.
+    // Since 3.8.4 and 3.9.2, a server checks the ACL for `exists`, and so denies the check itself.
     run_on(Version::V3_9, default_builder(), async |env| {
         let mut wait = wait_at_barrier(env).await;
         let before = env.sent_count(OpCode::Exists);

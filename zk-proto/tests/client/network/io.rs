@@ -192,7 +192,7 @@ impl Io for Network {
         assert!(!socket.is_closed_by_client);
         // Fake TCP statistics, for addresses that were passed to `set_listener`. Only an
         // unreachable peer causes retransmissions and leaves bytes unacknowledged. The figures are
-        // sample values: three pings, and one heartbeat interval since the last acknowledgement.
+        // sample values: three pings, and a third of the timeout since the last acknowledgement.
         let retransmissions = match self.state().listeners.get(&socket.address?)? {
             Listener::Unreachable => 3,
             _ => 0,

@@ -364,7 +364,7 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     let sent = pair.take_request();
     assert_eq!(abbreviate(std::slice::from_ref(&sent)), ["(ab)"]);
     pair.assert_no_events();
-    // Only pings are exempt from the wait. One is due within a third of the session timeout.
+    // Only pings are exempt from the wait. One is due after a quarter of the session timeout.
     pair.advance(10 * SECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
     pair.answer_ping();
