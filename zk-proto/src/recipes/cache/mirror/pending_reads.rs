@@ -235,8 +235,8 @@ impl PendingReads {
     /// Reads caused by watch events do not block the resync, or steady changes would keep it from
     /// ending. But if such a read overtakes the resync, the resync skips nodes:
     ///
-    /// * An event makes the cache list `/a`. When the resync lists `/a` later, it finds nothing
-    ///   new, and reads no children.
+    /// * An event makes the cache list `/a`. When the resync reads `/a` later, it finds the list up
+    ///   to date, and skips it.
     /// * An event makes the cache store `/a/b`. When the resync lists `/a` later, it already knows
     ///   `/a/b`, and reads nothing below it.
     ///

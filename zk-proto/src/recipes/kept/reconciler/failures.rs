@@ -147,7 +147,7 @@ impl Reconciler {
 }
 
 /// Returns whether the server would return the same error again, unless an operator steps in.
-/// `KeptNode::established` fails on all of these. The task still retries ACL and quota errors.
+/// `Kept::established` fails on all of these. The task still retries ACL and quota errors.
 pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(
