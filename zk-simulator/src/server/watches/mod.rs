@@ -78,8 +78,7 @@ impl Watches {
         }
     }
 
-    /// Answers `checkWatches`: returns whether `path` has a watch of this kind. Here and below, the
-    /// `_` arms handle `WatcherType::Any`.
+    /// Answers `checkWatches`: returns whether `path` has a watch of this kind.
     pub(super) fn contains(&self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         if self.version < Version::V3_9 {
             // 3.8 finds the watches of any connection, but none on the empty path.

@@ -5,7 +5,7 @@
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
 //! `answer` and `refuse` increment `pair.zxid`, and put the new zxid into the reply. An idle
-//! session sends a ping within 10 s.
+//! session sends a ping after 7.5 s.
 
 use zk_proto::{
     request::{self, MultiRead, ReadOp},

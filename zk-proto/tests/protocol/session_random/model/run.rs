@@ -201,7 +201,7 @@ impl RandomRun {
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
                 // The ledger lets watches report this transaction late. If both writes failed, this
-                // is an older zxid, which only makes the ledger more lenient.
+                // zxid has changed no node, so the entry has no effect.
                 self.ledger.unreadable_child_zxids.insert(self.ensemble.zxid());
                 changed
             }

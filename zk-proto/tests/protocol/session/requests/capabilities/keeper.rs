@@ -54,7 +54,7 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
     pair.connect(&keeper_handshake());
     pair.take_request();
 
-    // The read stays unanswered. A ping is due after a third of the 30 s timeout.
+    // The read stays unanswered. A ping is due after a quarter of the 30 s timeout.
     pair.advance(Duration::from_secs(10));
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
     // After two thirds without any reply, the session gives up on the connection.
