@@ -120,7 +120,7 @@ impl Script for Holders {
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
         let record_at = |zxid| parse_holder(oracle.data_at(&change.path, zxid));
-        // Without a record both before and after, the lease was free or is being given up.
+        // No old record means that the lease was free, and no new one that it is being given up.
         let Some((old_holder, end)) = record_at(Zxid(change.zxid.0 - 1)) else { return Ok(()) };
         let Some((new_holder, _)) = record_at(change.zxid) else { return Ok(()) };
         if old_holder == new_holder {

@@ -59,7 +59,7 @@ impl Coverage {
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
-            // A read-only server refuses a client that is not read-only with a bare reply header.
+            // A read-only server without local sessions refuses with a bare reply header.
             Some(answer) if answer.len() == HEADER_BYTES => "not read-only",
             // The negotiated timeout is zero.
             Some(answer) if answer[4..8] == [0; 4] => "refused",

@@ -80,8 +80,8 @@ fn a_read_only_server_accepts_no_client_if_local_sessions_are_disabled() {
     // No session can be opened, so a few steps are enough to see both kinds of refusal.
     let servers = run(ReadOnly::NoSessions, 60);
 
-    // Only a leader can create a global session, so the server hangs up even on a read-only client.
-    // "not read-only" is its answer to a client that does not allow read-only mode.
+    // Only a leader can create a global session, so even a read-only client is refused, with the
+    // error "not read-only". The server hangs up on a client that does not allow read-only mode.
     for outcome in ["not read-only", "hung up"] {
         assert_ne!(servers.coverage.count_of(HANDSHAKES, "handshake", outcome), 0, "{outcome}");
     }
