@@ -56,7 +56,7 @@ pub enum DisconnectReason {
     /// A SASL mechanism failed temporarily. The session retries on another connection.
     #[error("given up for now: {0}")]
     Sasl(SaslFailure),
-    /// A SASL step was deferred, to be computed outside the session, and its answer came too late.
+    /// A SASL step was deferred, to be computed outside the session, and got no answer in time.
     #[error("no answer in time to a deferred SASL step")]
     Deferred,
     /// The client closed the link: to move to a writable server, because the list of servers

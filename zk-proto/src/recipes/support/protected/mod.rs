@@ -172,7 +172,7 @@ impl Creator<'_> {
 ///
 /// Searches and cleanups take any unreserved node, and the caller may not be polled for a long
 /// time. So a background task awaits the reply and reserves the node. It has a head start, because
-/// a search must first list the node and then read it.
+/// replies arrive in order, and a search must first list the node and then read it.
 ///
 /// Returns `None` if another caller's search wins that race, or the client has ended.
 async fn create_and_reserve(

@@ -80,7 +80,7 @@ impl OwnNode {
     ///
     /// As [`cleanup::remove`]: the client then retries in the background.
     pub(crate) async fn delete(mut self) -> Result<(), Error> {
-        match self.take_removal() {
+        match self.take_for_removal() {
             Some(node) => cleanup::remove(&self.client, self.session, node).await,
             None => Ok(()),
         }
@@ -92,7 +92,7 @@ impl OwnNode {
         // Without a late create, dropping `self` starts the delete at once.
         let Some(tracker) = self.late_create() else { return };
         let session = self.session;
-        let Some(node) = self.take_removal() else { return };
+        let Some(node) = self.take_for_removal() else { return };
         self.client.spawn(move |client| async move {
             tracker.wait_out_stall(&client).await;
             cleanup::remove_in_background(&client, session, node);
@@ -103,7 +103,7 @@ impl OwnNode {
     /// for a marker node that makes the lost transaction of `tracker` fail. That transaction was
     /// reported as not applied, so it must never succeed.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
-        if let Some(node) = self.take_removal() {
+        if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
         }
     }
@@ -126,8 +126,8 @@ impl OwnNode {
     }
 
     /// Moves the duty to delete the node out of this guard.
-    fn take_removal(&mut self) -> Option<Removal> {
-        Some(Removal {
+    fn take_for_removal(&mut self) -> Option<ReleasedNode> {
+        Some(ReleasedNode {
             to_delete: self.to_delete.take()?,
             late_create: self.late_create.take(),
             _ownership: self.ownership.take(),
@@ -185,7 +185,7 @@ impl OwnNode {
 
 impl Drop for OwnNode {
     fn drop(&mut self) {
-        if let Some(node) = self.take_removal() {
+        if let Some(node) = self.take_for_removal() {
             cleanup::remove_in_background(&self.client, self.session, node);
         } else {
             // There is no node now, but a late create may still make one.
@@ -196,13 +196,13 @@ impl Drop for OwnNode {
 
 /// A node that is being deleted. It keeps its `Ownership` meanwhile, so that it is not taken for an
 /// [orphan](orphans) and deleted twice.
-struct Removal {
+struct ReleasedNode {
     to_delete: NodeToDelete,
     late_create: Option<LateCreate>,
     _ownership: Option<Box<Ownership>>,
 }
 
-impl Removable for Removal {
+impl Removable for ReleasedNode {
     fn path(&self) -> String {
         self.to_delete.path()
     }

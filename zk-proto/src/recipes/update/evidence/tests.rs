@@ -76,6 +76,7 @@ fn a_delete_was_not_applied_if_the_same_node_still_exists() {
     let judge_delete = |found| judge(AT_VERSION_3, None, found, OLD_CHILD_LIST);
     assert_eq!(judge_delete(Some(node(ORIGINAL, 3, b"old"))), Verdict::NotApplied);
     assert_eq!(judge_delete(Some(node(ORIGINAL, 4, b"theirs"))), Verdict::NotApplied);
+    assert_eq!(judge_delete(Some(node(ORIGINAL, 9, b"theirs"))), Verdict::NotApplied);
 
     // The original node is gone, but any client may have deleted it.
     assert_eq!(judge_delete(Some(node(NEW, 0, b"new"))), Verdict::Unknown);
