@@ -231,7 +231,7 @@ fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {
     let acl = Acl::creator_all();
 
     // As requests, these creates would fit in one batch of 512 KiB. With 30 ACL entries each, they
-    // take over 2 MB, which is twice the followers' limit.
+    // take about 2.3 MB, which exceeds the followers' limit of 2 MiB.
     bulk_write(
         &client,
         (0..1_000).map(|node| Op::Create(Create2::new(&format!("/{node}"), data(380)).acl(&acl)).into_owned()),
