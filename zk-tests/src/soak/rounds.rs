@@ -40,7 +40,8 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
     let address = server.address();
     let proxy = Proxy::start(address).expect("a port of this machine");
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
-    // Has room for one round per second. Growing this vector later would look like a leak.
+    // Has room for all rounds, which take at least a second each. Growing this vector later
+    // would look like a leak.
     let mut samples = Vec::with_capacity(usize::try_from(args.duration.as_secs()).unwrap_or(0) + 1);
     let mut leaked_memory = Vec::new();
     let mut leaked_clients = Vec::new();
