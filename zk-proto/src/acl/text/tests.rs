@@ -29,9 +29,9 @@ fn invalid_entries_are_refused() {
 fn a_list_is_split_between_entries_but_not_at_commas_in_ids() {
     let entries = [
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
-        // The password is `p,w`. No entry ends at its comma, because `p` is not a permission.
+        // The password is `p,w`. Its comma ends no entry, because permissions follow the password.
         "auth:bob:p,w:cdrwa",
-        // Here `rw` are valid permissions, so the next comma does end the entry.
+        // The next comma does end this entry: no permissions follow `rw,digest:`.
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
         "x509:CN=system:node:b,O=system:nodes:a",
