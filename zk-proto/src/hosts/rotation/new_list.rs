@@ -92,8 +92,8 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // The reconnect back-off grows with this count, and new servers restart it. A count of 0
-        // means "connected", so a client that is still dialling restarts at 1.
+        // New servers restart the count. A count of 0 means "connected", so a client that is still
+        // dialling restarts at 1.
         self.dials_since_connect =
             if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
         ListChange { kept, added }

@@ -113,7 +113,6 @@ fn a_dial_in_progress_to_a_dropped_server_is_given_up() {
     }
 }
 
-/// The dial count determines the reconnect back-off.
 #[test]
 fn a_new_list_keeps_the_dial_count_unless_it_adds_a_server() {
     let mut rng = rng(12);

@@ -69,7 +69,7 @@ impl Mirror {
             return;
         }
         match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
-            ChildList::UpToDate => {}
+            ChildList::KeptByEvents => {}
             // Fast path: a new node has no stored children for `apply_child_list` to remove. This
             // reads and removes nothing, so it needs no scope check.
             ChildList::Empty if is_new => {
@@ -78,17 +78,14 @@ impl Mirror {
                     stored.list.mark_applied(Some(&stat), resync_id);
                 }
             }
-            ChildList::Empty => {
-                if self.scope.includes_children_of(path) {
-                    self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent);
-                }
-            }
+            // The depth limit or the `descend` filter excludes the children.
+            _ if !self.scope.includes_children_of(path) => {}
+            ChildList::UpToDate => {}
+            ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
             ChildList::NeedsRead => {
-                if self.scope.includes_children_of(path) {
-                    // The list may arrive without a `Stat`, so keep this one's child counters.
-                    stored.list.mark_outdated(&stat);
-                    self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
-                }
+                // The list may arrive without a `Stat`, so keep this one's child counters.
+                stored.list.mark_outdated(&stat);
+                self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
             }
         }
     }
@@ -96,7 +93,9 @@ impl Mirror {
 
 /// What the mirror knows of the children of a node whose data it has just read.
 enum ChildList {
-    /// They were listed in this resync, and a watch reports the next change.
+    /// They were listed in this resync, and the recursive watch reports each change.
+    KeptByEvents,
+    /// They were listed in this resync, and the one-shot watch has not fired.
     UpToDate,
     /// The `Stat` shows none, and no request is needed to set a watch.
     Empty,
@@ -109,7 +108,7 @@ impl ChildList {
         // A recursive watch names each created or deleted child, so one listing is enough, and the
         // `Stat` adds nothing to it.
         if is_listed && watch_mode == WatchMode::Recursive {
-            return Self::UpToDate;
+            return Self::KeptByEvents;
         }
         if watch_mode == WatchMode::Recursive {
             return if stat.num_children == 0 { Self::Empty } else { Self::NeedsRead };

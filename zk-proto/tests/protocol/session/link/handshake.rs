@@ -52,7 +52,7 @@ fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() 
         assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");
         assert_eq!(pair.take_ops(), []);
         pair.advance(Duration::from_millis(effective_ms / 3));
-        assert_eq!(pair.take_ops(), [OpCode::Ping], "a third of the timeout in force");
+        assert_eq!(pair.take_ops(), [OpCode::Ping], "the negotiated timeout sets the ping interval");
         pair.disconnect();
     }
 }
