@@ -23,8 +23,10 @@ use crate::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Ends a request with its reply. `zxid_before` is the last transaction that the session had
-    /// seen before the reply. If a watch has to be set again, it covers the changes since then.
+    /// Ends a request with its reply.
+    ///
+    /// `zxid_before` is the last zxid seen before the reply. If the request has replaced a watch on
+    /// the server, the session restores that watch as of this zxid.
     // Inlined to avoid copying `entry`.
     #[inline(always)]
     pub(in crate::session) fn complete(
@@ -96,15 +98,16 @@ impl<T, W: Clone> Session<T, W> {
     fn update_node_tracking(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
         if bundle::fits_multi_read(entry.op) {
             if header.err == ErrorCode::Ok {
-                // Reads are bundled into a `multiRead` if their caller has promised small results.
-                // A larger result stops that.
+                // The caller may have promised a maximum size for the result. Check the promise,
+                // because the session relies on it when it combines reads into a `multiRead`.
                 self.check_promised_size(entry.op, entry.promised_size, body.len());
             }
             return;
         }
         self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
         if entry.write_kind == WriteKind::WithReceipt && matches!(entry.owner, Owner::Caller { .. }) {
-            // The write has created a *receipt* node, which is needed only if the reply is lost.
+            // The transaction also creates a *receipt*: a node that shows whether it was applied if
+            // its reply is lost. The reply is here, so that node may be deleted.
             self.handle_receipt_reply(header.err, body);
         }
     }
@@ -139,7 +142,8 @@ impl<T, W: Clone> Session<T, W> {
                 self.handle_node_size(node, body);
                 self.check_auth_required(error);
             }
-            // A *tracker* detects child list changes that servers before 3.9 do not report.
+            // Asked for a node's `cversion`, to detect child changes that a server before 3.9 does
+            // not report. `tracker` identifies the node.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
             // The server requires SASL, which ends the session. The arms below must not mistake
             // that for a failure of their own request.

@@ -87,8 +87,7 @@ impl Deadlines {
         None
     }
 
-    /// Notes that a request with a limit has finished. `is_finished` says which others have
-    /// too, so that no stale limit stays at the top.
+    /// Removes stale limits. Call it whenever a request with a limit has finished.
     pub(in crate::session) fn prune_finished(&mut self, is_finished: impl Fn(RequestId) -> bool) {
         let Some(Queues { unstarted, running, stale_count, .. }) = self.0.as_deref_mut() else { return };
         *stale_count += 1;

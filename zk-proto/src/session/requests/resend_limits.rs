@@ -74,8 +74,8 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // If the client chose to disconnect, no read is to blame. Retried writes get no such exception:
-    // `lost_repeatedly_error` counts their loss later, without knowing the cause.
+    // If the client chose to disconnect, no read is to blame. The loss still counts against retried
+    // writes, because `lost_repeatedly_error` does not know the cause.
     if *cause == DisconnectReason::Left {
         return;
     }

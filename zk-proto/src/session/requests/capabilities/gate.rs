@@ -1,21 +1,15 @@
-//! Decides which requests may be in flight together with an operation that the server may not
-//! support.
+//! Keeps writes from being in flight together with a request that the server may not support.
 //!
-//! ZooKeeper answers an operation that it does not support with
-//! [`Unimplemented`](crate::code::ErrorCode::Unimplemented) and closes the connection. All requests
-//! in flight then lose their replies, although 3.4.14 applies those before that operation and the
-//! one right after it. The outcome of a write among them would be unknown.
+//! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. The
+//! other requests in flight lose their replies, although 3.4.14 applies those before that operation
+//! and the one right after it. The outcome of a write among them would be unknown.
 //!
-//! So a request that the server may not support, a *trial*, is kept apart from writes. [`Kind`]
-//! lists what each request waits for.
+//! For example, `setData`, `addWatch` and `delete` are queued for a server of unknown version.
+//! `addWatch` needs ZooKeeper 3.6, so it is a *trial*: a request that the server may not support.
+//! The [`Gate`] admits `setData`, and closes until its reply. It then admits `addWatch`, and closes
+//! again before `delete`. A closed gate holds back the whole send queue.
 //!
-//! A trial that is not refused *proves* that the server supports the operation and all older ones.
-//! The session remembers this per server. After one `addWatch`, for example, no operation of
-//! ZooKeeper 3.6 or older is a trial.
-//!
-//! For example, `setData`, the first `addWatch` and `delete` are queued. The [`Gate`] admits
-//! `setData`, and closes until its reply. It then admits `addWatch`, and `delete` waits for that
-//! reply. Requests are sent in order, so a closed gate holds back the whole send queue.
+//! If the server accepts `addWatch`, no operation of 3.6 or earlier is a trial there any more.
 
 use alloc::collections::VecDeque;
 
@@ -36,9 +30,11 @@ enum Kind {
     TrialRead,
     /// Waits for both.
     TrialWrite,
-    /// A multi that contains an unproven operation, such as `create2`. A server that cannot decode
-    /// it keeps the connection, so earlier writes are safe, and only trials delay it. The
-    /// session may have to resend it with a plain `create`, so later requests wait for its reply.
+    /// A multi with an operation that the server may not support, such as `create2`.
+    ///
+    /// It waits for trials but not for writes, because a server that cannot decode a multi keeps
+    /// the connection. All later requests wait for its reply, because the session may have to
+    /// resend it with a plain `create`.
     TrialMulti,
 }
 
@@ -56,8 +52,8 @@ pub(in crate::session) struct Gate {
 #[derive(Clone, Copy, Debug)]
 struct SentRequest {
     id: RequestId,
-    /// The newest operation that the server must support for this request. Empty if every server
-    /// supports the request.
+    /// The request's operation, or for a multi, the one that needs the highest ZooKeeper version.
+    /// Empty if every server supports the request.
     required_op: OpSet,
 }
 
@@ -177,7 +173,8 @@ impl Gate {
         }
         let is_admitted = self.admit_as(Kind::TrialRead, sent);
         if is_admitted {
-            // Its reads may have to be sent again one by one, before everything behind them.
+            // If the server refuses the `multiRead`, its reads are resent one by one. Later
+            // requests must not overtake them.
             self.closed_until = Some(last);
         }
         is_admitted
@@ -191,7 +188,7 @@ impl Gate {
         }
     }
 
-    /// Notes that the server supports these operations, and therefore all older ones.
+    /// Notes that the server's version has these operations, and so all those of earlier versions.
     pub(in crate::session::requests) fn mark_supported<T>(&mut self, ops: OpSet, in_flight: &VecDeque<Entry<T>>) {
         self.unproven = self.unproven.without(ops.and_older());
         // The waiting request may now be free to go. If not, `admit` closes the gate again.
@@ -211,8 +208,11 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
     matches!((sent, oldest_in_flight), (Some(sent), Some(oldest)) if oldest <= sent)
 }
 
-/// Setting a watch is not a write, because the watch ends with the connection. The session's own
-/// requests are safe to lose, except `Close`. An `Orphan` is a request whose caller has given up.
+/// Returns whether losing the reply to this request would leave an unknown outcome.
+///
+/// That is not so for setting a watch, because the watch ends with the connection. The session's
+/// own requests are safe to lose too, except `Close`. An `Orphan` is a request whose caller has
+/// given up.
 fn is_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {

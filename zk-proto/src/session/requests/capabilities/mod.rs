@@ -1,8 +1,8 @@
 //! The operations that a server does not support.
 //!
-//! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. To avoid
-//! more disconnects, the session then fails all operations of that or a later release locally.
-//! Some requests can be [adapted](adapt) instead.
+//! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. A server
+//! that refuses `addWatch`, for example, is older than 3.6. To avoid more disconnects, the session
+//! then sends it no operation of 3.6 or later.
 //!
 //! The session remembers this per server, because versions may differ within an ensemble. It
 //! forgets a server that was unreachable or unused for a while, as it may have been upgraded.
@@ -121,16 +121,16 @@ fn bit(op: OpCode) -> u16 {
     index_of(op).map_or(0, |index| 1 << index)
 }
 
-/// Guesses what a server does not support after it has failed to decode a multi. The error names
-/// no operation, so the suspect is `newest`, the multi's operation from the latest release.
+/// Guesses what a server does not support after it has failed to decode a multi. The error names no
+/// operation. `suspect` is the one in the multi that needs the latest release.
 ///
 /// The real cause may be a `create2` in the same multi, so the guess includes that too. Falling
 /// back to `create` is harmless even if the guess is wrong.
-pub(super) fn guess_unsupported(newest: OpSet) -> OpSet {
-    match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
-        // `create2` is the oldest, so a wrong guess would disable every optional operation. An
-        // empty set stays empty.
-        Some((OpCode::Create2, _)) | None => newest,
+pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
+    match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == suspect.0) {
+        // For `create2`, `same_release_or_later` would disable every optional operation on a mere
+        // guess. `None` means that `suspect` is empty.
+        Some((OpCode::Create2, _)) | None => suspect,
         Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }
 }

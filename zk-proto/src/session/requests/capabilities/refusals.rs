@@ -1,12 +1,11 @@
 //! Learns from replies which operations the server supports.
 //!
-//! A *trial* is a request that the server may not support. The [gate](super::gate) holds back other
-//! requests until the reply, which is either a [`Refusal`] or proves that the server supports it.
+//! The handshake does not reveal the server's version, so the session finds out by trying. A
+//! request that the server may not support is a *trial*.
 //!
-//! A connection keeps two records. `gate` knows which operations still need a trial, and
-//! `unsupported` lists those that must not be sent.
-//!
-//! An entry's `required_op` is what its trial tests: `op`, or the newest operation in a multi.
+//! For example, ZooKeeper 3.4 answers the first `create2` with `Unimplemented`, and closes the
+//! connection. The session records `create2` as unsupported, reconnects, and resends the request as
+//! a plain `create`. A refused request without such a fallback fails.
 
 use bytes::Bytes;
 
@@ -61,7 +60,7 @@ impl Refusal {
 
 impl<T, W: Clone> Session<T, W> {
     /// Handles an error reply, or any reply to a trial. `zxid_before` is the last zxid seen before
-    /// this reply; `complete` needs it if a watch must be set again.
+    /// this reply, and is only passed on to `complete`.
     pub(in crate::session::requests) fn handle_possible_refusal(
         &mut self,
         entry: Entry<T>,
@@ -71,14 +70,15 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         if restores_watches(&entry) && header.err == ErrorCode::ThrottledOp {
-            // The server knows the operation, and is only overloaded. Discard this request, and set
-            // the watches again after a back-off.
+            // The server knows the operation, and is only overloaded. Discard this request, and
+            // restore the watches after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
             self.handle_throttled_replay(&entry);
             return Ok(());
         }
 
+        // `gate` tracks which operations still need a trial.
         let is_trial = ready.gate.is_trial(&entry);
         let Some(refusal) = Refusal::in_reply(header, entry.op, is_trial) else {
             // A server that demands SASL rejects any request, which proves nothing.
@@ -118,8 +118,8 @@ impl<T, W: Clone> Session<T, W> {
         result
     }
 
-    /// Redials the server, which closes the connection after an unknown operation. Until then it
-    /// may answer later requests, but those replies do not say whether they were applied.
+    /// Reconnects at once, because the server closes the connection after an unknown operation. It
+    /// may still answer later requests, but those replies do not say whether they were applied.
     pub(in crate::session::requests) fn reconnect_after_refusal(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();
@@ -141,14 +141,15 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
         Refusal::UndecodableMulti => {
-            // The reply does not say which operation the server could not decode.
+            // The reply does not say which operation the server could not decode. Suspect the one
+            // that needs the highest ZooKeeper version, which is `required_op`.
             ready.unsupported = ready.unsupported.union(super::guess_unsupported(entry.required_op));
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The server has recognized the operation, so neither it nor older ones need another
-            // trial. It is still unusable, because the watch manager lacks it.
+            // The server's version supports the operation, so it needs no further trial.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
+            // But its watch manager does not, so stop sending persistent watches.
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }
     }

@@ -1,14 +1,13 @@
 //! Requests that wait to be sent: their frames in one buffer, and their owners in a queue.
 //!
-//! Removing a frame from the middle of the buffer would move all later ones. So withdrawing a
-//! request only marks its entry as a *hole*, which is skipped when sending.
+//! Suppose that three requests are queued, and the caller of the second withdraws it. Cutting its
+//! frame out of the buffer would move the third. So its entry stays as a *hole*, which is skipped
+//! when sending. The queue is compacted once it consists mostly of holes.
 //!
 //! A sent frame that may have to be resent is *kept* in its entry until the reply. It counts
 //! towards the queue's size until then.
 //!
-//! * [`priority`] lets an urgent read, such as a lock holder's check of its node, go first.
-//! * [`receipts`] lets the deletes of receipts go first during a burst. A *receipt* is a node
-//!   that shows whether a write was applied, in case its reply is lost.
+//! Requests leave in order, except for those that [`priority`] and [`receipts`] move to the front.
 
 mod priority;
 pub(super) mod receipts;
@@ -110,8 +109,8 @@ impl<T> SendQueue<T> {
     /// Such a frame must not end with a spliced payload.
     ///
     /// That byte is a read's watch flag, or the mode of an `addWatch`. Before 3.9, a server keeps
-    /// only the last mode set on a path. So an unpatched request could replace a watch that the
-    /// session has just restored after a reconnect.
+    /// only the last watch mode set on a path. For example, a queued `getData` with its watch flag
+    /// would replace a persistent watch that the session has just restored.
     pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {

@@ -1,10 +1,10 @@
-//! Lets an urgent read overtake the send queue, which is otherwise first in, first out.
+//! Lets an urgent request overtake the send queue, which is otherwise first in, first out.
 //!
 //! The queue's order is:
 //!
-//! 1. Urgent reads. A lock holder must be able to check its node even behind a long backlog.
-//! 2. [Measurements](crate::session::requests::measuring): `exists` requests for the node sizes of
-//!    a lost `multiRead`.
+//! 1. Urgent requests. For example, a lock holder must be able to check its node despite a backlog.
+//! 2. *Measurements*: `exists` requests for the sizes of the nodes in a lost `multiRead`. They show
+//!    whether its reply is small enough to risk a resend.
 //! 3. All other requests.
 
 use super::SendQueue;

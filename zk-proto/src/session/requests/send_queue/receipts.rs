@@ -1,9 +1,11 @@
 //! Keeps the receipts of a burst of writes from piling up on the server.
 //!
 //! A *receipt* is an ephemeral node that a transaction creates, so that the client can tell after a
-//! lost reply whether the transaction was applied. The recipe deletes it afterwards, but that
-//! delete waits behind the rest of the burst. The transaction that ends a session lists all its
-//! ephemeral nodes, and some 12,000 receipts make it [too large](crate::session::ephemerals).
+//! lost reply whether the transaction was applied. The recipe deletes it afterwards.
+//!
+//! If a program submits 20,000 such writes at once, the first delete waits behind all of them.
+//! That is dangerous: the transaction that ends a session lists all its ephemeral nodes, and some
+//! 12,000 receipts make it [too large](crate::session::ephemerals).
 //!
 //! So a session with many ephemeral nodes deletes each further receipt itself, as soon as it has
 //! the reply, and ahead of all queued requests. This also works while the session closes, and while
@@ -34,10 +36,11 @@ pub(in crate::session::requests) const RECEIPTS_IN_FLIGHT: usize = 1024;
 const ANY_VERSION: i32 = -1;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns whether a burst is under way: more than `RECEIPTS_IN_FLIGHT` requests are queued.
+    /// Returns whether more than `RECEIPTS_IN_FLIGHT` requests are queued.
     ///
-    /// A burst queues all its creates before the first delete can be refused. So recipes then test
-    /// in each transaction that the ACL lets them delete the node (`create_removable`).
+    /// An ACL may allow creating receipts, but not deleting them. During a burst, a recipe would
+    /// create all its receipts before the first delete fails. So if this is true, recipes test the
+    /// delete permission in each transaction (`create_removable`).
     #[cfg(feature = "recipes")]
     pub(crate) fn has_burst(&self) -> bool {
         self.send_queue.len() > RECEIPTS_IN_FLIGHT
@@ -67,8 +70,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Queues the delete of a receipt ahead of the callers' requests. `path` includes the chroot.
     pub(crate) fn delete_receipt_early(&mut self, path: &str) {
-        // `ephemerals` needs this hash to forget the node on the reply. It hashes paths with the
-        // same key as `watches`.
+        // `ephemerals` identifies nodes by this hash, and forgets the node once it is deleted.
         let path_hash = self.watches.hash_key.hash(path.as_bytes());
         self.submit_internal(OpCode::Delete, Internal::DeleteReceipt { path_hash }, |out| {
             out.text(path);

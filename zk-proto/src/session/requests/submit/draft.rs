@@ -30,8 +30,8 @@ pub(in crate::session::requests) struct Draft {
     start: usize,
     /// The frame's size, including its length field and spliced payloads.
     pub(super) bytes: usize,
-    /// The operation in the frame that needs the newest server release. A multi has several.
-    pub(super) newest_op: OpCode,
+    /// `op`, or for a multi, the operation in it that needs the highest ZooKeeper version.
+    pub(super) required_op: OpCode,
     /// The caller's upper bound for the size of the result, which lets reads share a `multiRead`.
     pub(super) promised_size: Option<PromisedSize>,
     /// The number of ACL entries with the scheme `auth`, which the server expands.
@@ -69,7 +69,7 @@ impl<T> SendQueue<T> {
         // A frame that overflows this will fail the size check.
         let len = i32::try_from(bytes - LENGTH_BYTES).unwrap_or(i32::MAX);
         self.buffer[start..start + LENGTH_BYTES].copy_from_slice(&len.to_be_bytes());
-        Draft { xid, op, start, bytes, newest_op: op, promised_size: None, auth_entries }
+        Draft { xid, op, start, bytes, required_op: op, promised_size: None, auth_entries }
     }
 
     pub(super) fn discard(&mut self, draft: Draft) {
@@ -111,7 +111,7 @@ impl<T> SendQueue<T> {
             losses: 0,
             is_prioritized: false,
             has_timeout,
-            required_op: OpSet::of(draft.newest_op),
+            required_op: OpSet::of(draft.required_op),
             promised_size: draft.promised_size,
             never_bundle: false,
             requests_in_frame: 1,

@@ -6,9 +6,6 @@
 //!
 //! These steps are inlined, here and in the client. A function call would copy structs whose fields
 //! were just written, and the processor would stall until those stores complete.
-//!
-//! [`checks`] validates a request, [`draft`] encodes it, and [`withdraw`] takes it back.
-//! `client_hooks` has the controls that only `Client` needs.
 
 mod checks;
 #[cfg(feature = "client")]
@@ -109,7 +106,8 @@ impl<T, W: Clone> Session<T, W> {
         mut options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
         let promised_size = PromisedSize::new(bytes).filter(|_| request.can_be_bundled());
-        // A shared request may cause a disconnect by its size, which must not fail its reads.
+        // A read with a promised size may share a `multiRead` with others. If the size of that
+        // causes a disconnect, the read must be resent instead of failing.
         options.resend |= promised_size.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
         let checked = self.check_submission(request, &options);
@@ -128,8 +126,8 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
-        // The operation that needs the newest server release. It may be inside a multi.
-        draft.newest_op = request.latest_op();
+        // The operation that needs the highest ZooKeeper version. It may be inside a multi.
+        draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
         // The session tracks which ephemeral nodes it owns.
         let next_id = RequestId(self.last_request_id + 1);
