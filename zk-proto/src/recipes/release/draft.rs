@@ -1,14 +1,14 @@
-//! Writes a *release* (one version of a configuration) that is too large for one transaction. Until
-//! it is complete, it is a *draft*.
+//! Writes a release (one version of a configuration) that is too large for one transaction.
 //!
-//! 1. The first transaction creates the release's node, and an ephemeral *marker* that shows that
-//!    the writer is alive. All transactions are bound to the marker's session.
-//! 2. The next ones create a child for each setting.
-//! 3. The last one stores the *manifest* (the settings' count and checksum), deletes the marker,
-//!    and sets the *pointer*, the node that names the current release.
+//! For example, 1,000 small settings take six transactions by default:
 //!
-//! Other clients [flag](super::leaving) a draft for deletion if it has no marker. Steps 2 and 3
-//! then fail.
+//! * The first creates the release's node, and an ephemeral *marker* node.
+//! * The next four create a child for each setting.
+//! * The last stores the settings' count and checksum (`manifest`), deletes the marker, and writes
+//!   the release's name to the pointer node, `<path>/current`.
+//!
+//! Until then, the release is a *draft*. If the writer's session ends, the server deletes the
+//! marker. Other clients may then [flag](super::leaving) the draft for deletion.
 
 use bytes::Bytes;
 
@@ -38,8 +38,8 @@ use crate::{
     request::{Delete, Op, SetData, Version},
 };
 
-/// The version of a draft's node as it was created. Flagging it for deletion increments the
-/// version.
+/// The version of a draft's node when it is created. Flagging the draft for deletion raises the
+/// version. Each later transaction expects this one, and so fails on a flagged draft.
 const UNFLAGGED_VERSION: Version = Version::Exactly(0);
 
 /// A release that this client is writing. Dropping it deletes the marker.
@@ -127,7 +127,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// After a lost reply, `created_path` shows whether the transaction was applied.
+    /// Sends `ops` as one transaction. `created_path` is one of the nodes that they create: after a
+    /// lost reply, its existence shows that the transaction was applied.
     async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
         let client = &self.store.client;
         let session = self.marker.session();
@@ -166,9 +167,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// A cleanup job that deletes the draft at this path, after the server has refused to complete it.
-/// The draft cannot wait for the prune that follows the next successful publish: it may fill a
-/// quota, and then no publish succeeds.
+/// Deletes the draft at this path, after the server has refused to complete it. Normally the next
+/// successful publish cleans up. But this draft may fill a quota, so that no publish succeeds.
 struct RefusedDraft(String);
 
 impl Removable for RefusedDraft {

@@ -10,11 +10,12 @@
 //! <path>/releases/0000000001-<32 hex>              leaving
 //! ```
 //!
-//! `current` is the *pointer*. It contains the name of the current release, and a unique value for
-//! each time that it is set. A published release contains its *manifest*: the number of its
-//! settings and their checksum. It has a child for each setting. While a client writes a release,
-//! its data is `writing`, and an ephemeral node below `<path>/writing` shows that this client is
-//! alive. A release with the data `leaving` will be deleted. Each `<32 hex>` is a UUID.
+//! Release 7 is complete: its data gives the number of settings and their checksum, and it has a
+//! child for each setting. A client is still writing release 8, and its ephemeral node below
+//! `<path>/writing` shows that it is alive. Release 1 will be deleted.
+//!
+//! `current` is the *pointer*: it names the current release. Each `<32 hex>` is a UUID. The
+//! pointer's second one is new for each write.
 
 use std::fmt::Write;
 

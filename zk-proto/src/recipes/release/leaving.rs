@@ -1,9 +1,9 @@
-//! Flags a release (one version of a configuration) for deletion, by setting its state to
-//! `Leaving`. It can then no longer become current, so its nodes can be deleted one by one.
+//! Flags a release (one version of a configuration) for deletion.
 //!
-//! The transaction fails if the release or the *pointer* (which names the current release) has
-//! changed. For a *draft* (an incomplete release), it also fails if the writer's ephemeral *marker*
-//! node exists.
+//! Deleting a release takes several requests. Meanwhile another client could roll back to it, by
+//! writing its name to the *pointer* node. So the release's state is first set to `Leaving`, which
+//! forbids that. This transaction fails if the release or the pointer has changed since it was
+//! read, or if a client is still writing the release.
 
 use super::{layout::ReleaseState, store::Store};
 use crate::{
@@ -16,13 +16,13 @@ use crate::{
     request::{Delete, Op, SetData, Version},
 };
 
-/// The position of the marker's create in the transaction.
+/// The index of the operation that creates `marker`, in the transaction of `try_set_leaving`.
 const CREATE_MARKER_INDEX: usize = 2;
 
 #[derive(PartialEq, Eq)]
 enum TxnResult {
     Applied,
-    /// The pointer or the release has changed, or the draft's writer is alive.
+    /// The pointer or the release has changed, or the release's writer is alive.
     Conflict,
     MarkerParentMissing,
     MarkerOverQuota,
@@ -38,7 +38,8 @@ impl Store {
         let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(node) };
         let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
         if is_draft {
-            // Prove that no client is writing it: creating the marker fails if there is one.
+            // The release is incomplete. While its writer is alive, it has an ephemeral node at
+            // `marker`. A multi cannot check that a node is absent, so create and delete it.
             ops.push(self.create_op(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
             ops.push(Op::Delete(Delete { path: &marker, version: Version::Any }));
         }
@@ -52,8 +53,8 @@ impl Store {
             };
         }
         if result == TxnResult::MarkerOverQuota {
-            // The draft itself may have used up the quota, so read the marker instead of creating
-            // it. That is safe, because a writer creates its marker only once, with the draft.
+            // The release itself may have used up the quota, so test the marker with a read. A
+            // missing marker stays missing: the writer creates it only once, with the release.
             let is_writer_alive =
                 sync_then_read(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
             if is_writer_alive {

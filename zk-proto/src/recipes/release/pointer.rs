@@ -1,5 +1,6 @@
-//! Reads the *pointer*, the node that names the current release of a configuration, and sets it to
-//! an existing release.
+//! Makes an existing *release* (one version of a configuration) current, for example to roll back
+//! from release 8 to 7. The client verifies 7, and then writes its name to the *pointer* node by
+//! compare-and-set.
 //!
 //! Reads go through `retry_step`, which returns `None` when the call's time limit has passed.
 
@@ -80,15 +81,15 @@ impl Store {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
 
-            // Another client may be about to prune this release. Rewriting it unchanged raises its
-            // version, which makes that client's write fail.
+            // Another client may be about to flag this release for deletion, with a versioned
+            // write. Rewriting the same data raises the version, so that this other write fails.
             let bump_version =
                 Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
                 // A conflict makes the loop start again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(before) => {
-                    // Tells `switch` which change to look for if the reply is lost.
+                    // If the reply is lost, `switch` checks whether the version is still `from`.
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
                     // Any session may send this transaction.
                     let switch = Switch { before, name, release_write, session: None };
@@ -127,7 +128,7 @@ impl Store {
         // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
         // whether a child was created since.
         let stat_parent = || async {
-            // `root` is the parent of both the pointer and `releases`, so this creates it too.
+            // Creating `<root>/releases` also creates `root`, the parent of the pointer.
             ensure_container(client, &paths.releases, self.acl.as_deref()).await?;
             client.exists(&paths.root).resend().await
         };

@@ -1,12 +1,12 @@
-//! Publishes a release of [`ConfigReleases`](super::ConfigReleases): writes its settings, and sets
-//! the *pointer*, the node that names the current release.
+//! Publishes a new *release*, a version of a [`ConfigReleases`](super::ConfigReleases)
+//! configuration.
 //!
-//! A *release* is a node with a set of settings below it. Its data is the *manifest*: the number of
-//! settings and their checksum.
+//! The client creates a node with a child for each setting, and writes that node's name to the
+//! *pointer* node by compare-and-set. Ten small settings take one transaction in all. A thousand
+//! take several, which a [`Draft`] sends.
 //!
-//! A small release takes one transaction. A large one is first written as a [`Draft`], in several.
-//! If another publisher sets the pointer first, the next attempt reuses that draft. A server keeps
-//! its last 500 transactions in memory, so rewriting it after each lost race would fill the heap.
+//! If another publisher sets the pointer first, the next attempt reuses the draft's nodes. A server
+//! keeps its last 500 transactions in memory, so rewriting them each time would fill its heap.
 
 use bytes::Bytes;
 
@@ -34,6 +34,7 @@ use crate::{
 
 struct NewRelease<'a> {
     name: &'a str,
+    /// The data of the release's node, with the number of settings and their checksum.
     manifest: &'a Bytes,
     batches: &'a [Vec<SettingNode<'a>>],
 }

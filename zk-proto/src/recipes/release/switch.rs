@@ -1,7 +1,10 @@
 //! The transaction that switches a configuration to another *release*, one of its versions.
 //!
-//! It sets the *pointer*, the node that names the current release, by compare-and-set. It also
-//! writes the release's own node. After a lost reply, either node can show whether it was applied.
+//! To switch to release 8, it writes that name to the *pointer* node by compare-and-set. It also
+//! writes the node of release 8, for example to mark it as published.
+//!
+//! If the reply is lost, the client reads both nodes. Another client may have set the pointer to 9
+//! by then, but a new release 8 that is marked as published still proves success.
 
 use bytes::Bytes;
 
@@ -71,9 +74,9 @@ pub(super) struct Switch<'a> {
 impl Store {
     /// Sets the pointer in one transaction with `ops`, which carry out the `release_write`.
     ///
-    /// After a lost reply, unchanged nodes prove nothing while the lost copy may still arrive. So
-    /// [`conditional::write`] forces a decision with a resend. Both copies expect the same pointer,
-    /// so the first to succeed makes the other fail for good ([`ResendEffect::Permanent`]).
+    /// After a connection loss, the first copy of the request may still reach the leader, even if a
+    /// read shows no change. So [`conditional::write`] resends it. Both copies expect the same
+    /// state of the pointer, so at most one succeeds ([`ResendEffect::Permanent`]).
     ///
     /// Returns `Retry` if the required session has ended. The caller must then start over.
     pub(super) async fn switch(
@@ -122,9 +125,9 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // The first copy fails locally if the required session has ended. A resend must reach a
-        // server even then, because only its answer settles the lost copy. That is safe: `ops`
-        // delete an ephemeral node of that session, so they fail once the server has expired it.
+        // Bind only the first copy to the required session. A bound request fails locally once that
+        // session has ended, which would reveal nothing about the first copy. An unbound resend is
+        // safe: `ops` delete an ephemeral node of that session, so they fail after its expiry.
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }

@@ -19,7 +19,7 @@ use crate::{
 #[must_use = "dropping it releases the lock"]
 pub struct WriteGuard {
     guard: LockGuard,
-    /// The lock's queue with the naming rules for readers, for use by a downgrade.
+    /// The lock's path, and the name format, data and ACL for the node that `downgrade` creates.
     readers: ContenderQueue,
 }
 

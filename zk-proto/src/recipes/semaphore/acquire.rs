@@ -1,4 +1,4 @@
-//! The protocol for acquiring leases.
+//! Acquires *leases*, the permits of a semaphore. Each lease is an ephemeral node.
 //!
 //! 1. The caller acquires the semaphore's internal lock (`lock_queue`).
 //! 2. It creates one node for each lease that it wants.
@@ -8,19 +8,16 @@
 //! With kazoo's layout, the caller waits for room before step 2 instead, and deletes its nodes
 //! again if step 3 finds too many.
 //!
-//! The caller keeps the lock for as long as it waits, however many leases it wants. So only one
-//! waiter watches the leases. And two waiters cannot deadlock by each holding a part of the leases
-//! that they want.
+//! The caller keeps the lock while it waits, so only one waiter watches the leases. That also
+//! prevents a deadlock: with a maximum of 4, two callers that each want 3 cannot each get 2.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
 //! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
 //! all leases.
 //!
-//! A *try* is a call that does not wait (`WhenBusy::Return`). Concurrent tries would fail on the
-//! internal lock although leases are free. So a try for one lease skips the lock, and relies on
-//! counting alone: the oldest nodes win. This needs a fixed maximum, and Curator's layout, whose
-//! sequence numbers show which nodes are older. A `HolderLimit` has the maximum and the parser for
-//! those numbers, so kazoo's layout has none.
+//! A *try* is a call that does not wait (`WhenBusy::Return`). Of two concurrent tries, one could
+//! find the lock taken and fail, although leases are free. So a try for one lease skips the lock if
+//! it can: it creates its node, and succeeds if the older nodes leave room.
 
 use super::{
     Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
@@ -121,8 +118,8 @@ impl Semaphore {
             SemaphoreLayout::Curator => self.create_then_wait(&lock.own, count, when_busy).await?,
             SemaphoreLayout::Kazoo => self.wait_then_create(&lock.own, count, when_busy).await?,
         };
-        // The rest of `lock` outlives this delete on purpose. It may have a watcher on the node,
-        // which the delete fires. Dropping it first would cost a request to remove the watch.
+        // `lock` may also have a watcher on its node. Keep that until this delete has fired the
+        // watch: dropping it earlier would cost a request to remove the watch.
         lock.own.delete().await?;
         // The delete also succeeds if the session has ended, and then the leases are gone too.
         if self.lock_queue.client.session() != Some(session) {
@@ -131,7 +128,8 @@ impl Semaphore {
         Ok(outcome)
     }
 
-    /// Returns `None` if a try for `count` leases needs the internal lock.
+    /// Returns the limit for `try_without_lock`, or `None` if the try needs the internal lock. It
+    /// always does in kazoo's layout, where no sequence numbers show which nodes are older.
     fn limit_for_lock_free_try(&self, count: usize) -> Option<HolderLimit> {
         match self.max {
             Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
@@ -160,15 +158,14 @@ impl Semaphore {
         Ok(if is_listed { Attempt::Busy } else { Attempt::Interrupted })
     }
 
-    /// Waits for the maximum to change if it is too low for `count` leases, but not zero. The
-    /// caller waits outside the queue, so that it does not block smaller requests. Returns whether
-    /// it has waited.
+    /// Waits for the maximum to change if it is too low for `count` leases, but not zero. Returns
+    /// whether it has waited.
     async fn wait_if_maximum_too_low(&self, session: SessionId, count: usize) -> Result<bool, SemaphoreError> {
         let client = &self.lock_queue.client;
         loop {
             let error = match self.max.watch(client, session).await {
                 // A fixed maximum has no watcher.
-                Ok((max, Some(mut watcher))) if blocks_smaller_requests(count, max) => {
+                Ok((max, Some(mut watcher))) if blocks_smaller_calls(count, max) => {
                     watcher.changed().await.map_err(|_| Error::SessionChanged)?;
                     return Ok(true);
                 }
@@ -260,7 +257,7 @@ impl Semaphore {
         let leases = leases?;
         let mut snapshot = snapshot?;
         if !snapshot.contains_all(&leases) {
-            // A create that was retried, as after a missing parent, comes after the read.
+            // A create may have been retried after the read, for example if its parent was missing.
             snapshot = self.snapshot(session).await?;
         }
         Ok((leases, snapshot))
@@ -296,7 +293,7 @@ impl Semaphore {
         loop {
             // `None` means that `lock_node` was deleted.
             let Some((snapshot, new_watchers)) = self.watch_snapshot(lock_node).await? else { return Ok(None) };
-            if !snapshot.contains_all(own) || blocks_smaller_requests(count, snapshot.max) {
+            if !snapshot.contains_all(own) || blocks_smaller_calls(count, snapshot.max) {
                 return Ok(None);
             }
             if snapshot.has_room(count - own.len()) {
@@ -309,10 +306,10 @@ impl Semaphore {
     }
 }
 
-/// Returns whether a call for `count` leases cannot succeed under `max`, while smaller requests
+/// Returns whether a call for `count` leases cannot succeed under `max`, while calls for fewer
 /// could. Such a call must not keep the internal lock, because it would block them.
-fn blocks_smaller_requests(count: usize, max: u32) -> bool {
-    // A maximum of 0 admits no request at all, so waiting with the lock blocks no other call.
+fn blocks_smaller_calls(count: usize, max: u32) -> bool {
+    // Under a maximum of 0, no other call could get a lease either.
     max > 0 && count > max as usize
 }
 

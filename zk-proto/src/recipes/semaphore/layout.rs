@@ -39,12 +39,10 @@ pub enum SemaphoreLayout {
 }
 
 impl SemaphoreLayout {
-    /// Returns the rule that decides whether a lease granted under `max` is still valid, for
-    /// example after the servers were restored from a backup: fewer than `max` lease nodes may be
-    /// ahead of it.
+    /// Returns the rule that tells holders from waiters: a lease node is held if fewer than `max`
+    /// lease nodes have a lower sequence number.
     ///
-    /// Only Curator's layout needs a rule. There, a waiter creates its lease nodes in advance, so a
-    /// backup can contain more than `max` of them.
+    /// Only Curator's layout needs the rule, because its waiters create their nodes in advance.
     pub(super) fn holder_limit(self, max: u32) -> Option<HolderLimit> {
         fn parse_contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
@@ -88,7 +86,7 @@ impl SemaphoreLayout {
 }
 
 /// Parses the maximum as kazoo stores it: as decimal text.
-pub(super) fn stored_maximum(data: &[u8]) -> Option<i64> {
+pub(super) fn parse_stored_maximum(data: &[u8]) -> Option<i64> {
     std::str::from_utf8(data).ok()?.trim().parse().ok()
 }
 
@@ -101,8 +99,8 @@ mod tests {
         for (data, maximum) in
             [("3", Some(3)), (" 12\n", Some(12)), ("-1", Some(-1)), ("", None), ("three", None), ("3.5", None)]
         {
-            assert_eq!(stored_maximum(data.as_bytes()), maximum, "{data:?}");
+            assert_eq!(parse_stored_maximum(data.as_bytes()), maximum, "{data:?}");
         }
-        assert_eq!(stored_maximum(&[0, 0, 0, 7]), None);
+        assert_eq!(parse_stored_maximum(&[0, 0, 0, 7]), None);
     }
 }

@@ -1,4 +1,7 @@
-//! Reads and watches a semaphore's maximum and its *lease nodes*, one for each lease.
+//! Reads and watches what decides whether a semaphore has room for another *lease* (permit).
+//!
+//! Each lease is a node. With a maximum of 5 and three such nodes, there is room for two more. In
+//! this file, `own` means the lease nodes that the caller has already created.
 
 use std::future::pending;
 

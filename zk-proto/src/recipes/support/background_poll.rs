@@ -43,7 +43,7 @@ struct Progress<T> {
     output: Option<T>,
 }
 
-// The channel requires this hook for the end of the task.
+// The channel requires `Status`, but nothing needs updating when the task ends.
 impl<T> Status for Progress<T> {
     fn end(&mut self) {}
 }

@@ -1,8 +1,8 @@
 //! The background task of a [`FollowedRelease`](super::FollowedRelease).
 //!
-//! A *release* is an immutable version of a configuration, and the *pointer* is the node that names
-//! the current one (see [`layout`]). Whenever the pointer changes, the task reads that release,
-//! decodes it, and publishes it to the subscribers.
+//! Each version of a configuration is an immutable subtree, a *release* (see [`layout`]). The task
+//! watches the *pointer*, the node that names the current release. If that changes from release 7
+//! to 8, the task reads and decodes the nodes of 8, and shows the value to the subscribers.
 
 mod publish;
 
@@ -98,8 +98,8 @@ impl<C: ReleaseCodec> Follower<C> {
                 // Wake the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
-            // The wait below reports only changes after `latest_pointer`, so skip it if that state
-            // still has to be handled.
+            // If the pointer has changed during the read, handle that at once. Waiting would miss
+            // it, because `next_change_or_retry` reports only later changes.
             let changed_during_read =
                 latest_pointer.revision() != pointer.revision() || latest_pointer.is_stale != pointer.is_stale;
             pointer = if changed_during_read {

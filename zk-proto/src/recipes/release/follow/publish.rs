@@ -1,8 +1,8 @@
 //! Updates the subscribers' view after the background task ([`Follower`]) has read a release.
 //!
 //! A *release* is a version of a configuration, and the *pointer* is the node that names the
-//! current one. If that release is unusable, the view keeps the previous one, and has the reason in
-//! its field `rejected`.
+//! current one. Suppose that the pointer changes from release 7 to 8, and 8 cannot be decoded. The
+//! view then keeps showing 7, and has the error in its field `rejected`.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ impl<C: ReleaseCodec> Follower<C> {
         let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
         let change = self.decode(pointer, outcome);
-        // A rejected release may be read many times, but is reported once: the first rejection
-        // stores the pointer's revision in the view, below.
+        // The task may read a rejected release many times. Report it only the first time, when the
+        // view does not have this revision of the pointer yet.
         if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
@@ -36,7 +36,7 @@ impl<C: ReleaseCodec> Follower<C> {
         self.publisher.update(|published| {
             // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
-            if matches!(change, ViewChange::Superseded) {
+            if matches!(change, ViewChange::PointerChanged) {
                 // The task reads the new release next. Until then, only `is_stale` may have
                 // changed.
                 return true;
@@ -70,7 +70,7 @@ impl<C: ReleaseCodec> Follower<C> {
             // The task retries a damaged release, but subscribers see no difference.
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
-            ReadOutcome::PointerChanged => ViewChange::Superseded,
+            ReadOutcome::PointerChanged => ViewChange::PointerChanged,
             // The task skips the read if the pointer is missing or unchanged.
             ReadOutcome::Skipped if pointer.revision().is_none() => ViewChange::Clear,
             ReadOutcome::Skipped => ViewChange::Keep,
@@ -87,7 +87,7 @@ enum ViewChange<T> {
     /// Nothing was read, so keep the release.
     Keep,
     /// The pointer has changed during the read. Its new release will be published in a moment.
-    Superseded,
+    PointerChanged,
 }
 
 impl<T> ViewChange<T> {
@@ -99,9 +99,9 @@ impl<T> ViewChange<T> {
             // with `read_error`.
             Self::Reject(_) => !is_forbidden,
             // Nothing new is known, so a `ready` that has failed must not succeed now.
-            Self::Keep | Self::Superseded => false,
+            Self::Keep | Self::PointerChanged => false,
         };
-        // Until the pointer has been read, it only looks missing.
+        // Before its first read, the cache shows no pointer even if the node exists.
         is_result && pointer.is_initialized()
     }
 
@@ -117,7 +117,7 @@ impl<T> ViewChange<T> {
                 view.value = None;
                 view.rejected = None;
             }
-            Self::Keep | Self::Superseded => {}
+            Self::Keep | Self::PointerChanged => {}
         }
     }
 }
