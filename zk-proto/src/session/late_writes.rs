@@ -1,16 +1,16 @@
-//! Detects when a write that was lost with its link (its connection) can still be applied, or
-//! *land*.
+//! Detects when a write can still be applied (can *land*) although its connection (*link*) is lost.
 //!
 //! The leader refuses writes from a server that no longer owns the session. So after a `sync` on
-//! the next link, a lost write normally has either been applied, or never will be.
+//! the next link, a lost write normally has either been applied, or never will be. The exception:
 //!
-//! There is one exception: the old server has stalled, and the client has since abandoned a
-//! handshake with it. When the stall ends, that server forwards both the write and the handshake.
-//! The leader queues the write, but handles the handshake at once. So the old server owns the
-//! session again when the write is checked, and the write lands. Behind a balancer, any address may
-//! lead to the old server, so every abandoned handshake counts.
+//! 1. The client sends a `create` to server A, which has stalled.
+//! 2. It reconnects to A, abandons the unanswered handshake, and moves to server B.
+//! 3. A recovers, and forwards both the `create` and the handshake.
+//! 4. The leader queues the `create`, but handles the handshake at once. So A owns the session
+//!    again when the `create` is checked, and the `create` lands.
 //!
-//! `recipes::support::lost_write` has a step-by-step example, and the remedies.
+//! This file records steps 1 and 2. Behind a balancer, any address may lead to A, so every
+//! abandoned handshake counts. `recipes::support::lost_write` has the remedies.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -28,7 +28,7 @@ const LONGEST_STALL: Duration = Duration::from_secs(40);
 /// a server without a leader does. A later close may be the timeout of a balancer.
 const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 
-/// A point in the life of a client: the number of links that it had lost.
+/// Dates a write by the number of links that the client had lost before submitting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WriteMark(u64);
 

@@ -20,7 +20,6 @@ impl<T, W: Clone> Session<T, W> {
         if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
-        // Completes the loss report. `stats` separately adds up the time without a connection.
         self.history.end_outage(Some(end), self.now);
         let old_phase = self.enter(Phase::Ended(end));
         self.fail_open_requests(old_phase, end);
@@ -69,7 +68,6 @@ impl<T, W: Clone> Session<T, W> {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
-        // Lets the deadline heap prune the entries of finished requests.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);

@@ -24,8 +24,8 @@ pub(in crate::session) struct FailedLogins {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Records a link that ends because its login failed. Once the recorded failures span a session
-    /// timeout, returns a pause that is long enough for the servers to expire the session.
+    /// Records a link that ends because its login failed. Once the failures span a session timeout,
+    /// returns a back-off that is long enough for the servers to expire the session.
     pub(super) fn backoff_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
         let Phase::Sasl { outcome: handshake, .. } = &self.phase else { return None };
         // `Deferred` means that the client's own SASL mechanism did not produce a token in time.

@@ -1,43 +1,20 @@
 //! The tuned numbers that pace reconnecting, as fractions of the session timeout.
 //!
 //! After a disconnect, the client has to reach a server before the session expires. Fixed time
-//! limits do not work for that. For example, waiting 5 s for a silent server is harmless with a
-//! session timeout of 60 s, but loses a session with a timeout of 4 s.
+//! limits do not work for that. Waiting 5 s for a dead server is harmless with a session timeout of
+//! 60 s, but loses a session with a timeout of 4 s.
 //!
-//! So [`time_left`](super::time_left) divides the time that the session has left among the servers.
-//! This file has the lower and upper bounds of that calculation. Each bound is a fraction of the
-//! session timeout, so that it scales with the timeout. The times in parentheses are for the
-//! default timeout of 10 s.
+//! So [`time_left`](super::time_left) divides the session's remaining time, minus a reserve, among
+//! the servers. That time is the *budget*. A *round* is one attempt to connect to each server,
+//! including the handshake. With three servers and a budget of 6 s:
 //!
-//! # Terms
+//! * An attempt may take 1.5 s, which leaves 1.5 s for a retry.
+//! * If the attempts fail quickly, the next round starts within 3 s, half of the budget.
+//! * The back-offs within a round share a quarter of those 3 s, so each takes at most 250 ms.
 //!
-//! * An *attempt* is one try to connect to one server. Its time limit includes the handshake.
-//! * A server is *silent* if the last attempt at it got no answer, not even a refusal.
-//! * A *back-off* is the delay between two attempts.
-//! * A *round* is one attempt at each server.
-//! * The *budget* is the session's remaining time minus [`SAFETY_RESERVE`].
-//! * The *round interval* is the time from the start of one round to the start of the next. The
-//!   client shortens back-offs to keep to it. Attempts that time out can overrun it.
-//! * A *guard* represents a lock or leadership. Guards expire earlier than the session, so a client
-//!   with guards has less time to reconnect.
-//!
-//! # Example
-//!
-//! A client has three servers, none of them silent, and no guards. It computes these limits anew
-//! before each attempt and each back-off. An arrow shows where a lower bound takes effect.
-//!
-//! | limit | formula | budget of 6 s | budget used up |
-//! |---|---|---|---|
-//! | all attempts together | the budget | 6 s | 0 → 1 s ([`MIN_ATTEMPT_BUDGET`]) |
-//! | one attempt | row above / (3 servers + 1 spare share) | 1.5 s | 250 → 500 ms ([`MIN_ATTEMPT`]) |
-//! | round interval | budget / 2 | 3 s | 0 → 500 ms ([`MIN_ROUND_INTERVAL`]) |
-//! | back-off within a round | interval / 4 / 3 servers | 250 ms | 42 ms |
-//!
-//! Halving the budget leaves time for a second round. Back-offs get only a quarter of a round,
-//! which leaves most of it for attempts.
-//!
-//! Suppose that the budget is used up, and all three servers refuse at once. The round then takes
-//! two back-offs, at most 84 ms. The next round starts at most 500 ms after this one did.
+//! The client computes these limits anew before each attempt and each back-off, so they shrink with
+//! the budget. This file has their lower and upper bounds. The times in parentheses are for the
+//! default session timeout of 10 s.
 
 use core::time::Duration;
 
@@ -75,9 +52,10 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 /// to succeed.
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
-/// The minimum time limit for an attempt that is likely to succeed or has no alternative (500 ms):
-/// the server is not silent, or is the only one. Silent servers can get less, because together they
-/// get only one server's share of the budget.
+/// The minimum time limit for an attempt (500 ms).
+///
+/// A *silent* server, which did not answer its last attempt, can get less unless it is the only
+/// server. All silent servers together get only one server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// The cap on an attempt's minimum time limit on a slow network (1 s).
@@ -86,7 +64,8 @@ pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 /// Without this cap, one slow handshake would use up the time for the other servers.
 pub(super) const MAX_EXTENDED_ATTEMPT: Fraction = Fraction::one_over(10);
 
-/// The minimum round interval (500 ms).
+/// The minimum *round interval*: the time from the start of one round to that of the next (500 ms).
+/// The client shortens back-offs to keep to the interval. Attempts that time out can overrun it.
 ///
 /// The design goal is to save the session even if a server is back only for the last tenth of the
 /// timeout (1 s). Two such intervals fit into that time. The test
@@ -98,8 +77,8 @@ pub(super) const MIN_ROUND_INTERVAL: Fraction = Fraction::one_over(20);
 /// reconnecting.
 pub(super) const WRITABLE_SEARCH_INTERVAL: Fraction = MIN_ROUND_INTERVAL;
 
-// With guards: the client also computes limits from the guards' remaining time, and uses the
-// shorter ones.
+// With guards: a *guard* represents a lock or leadership, and expires before the session does. The
+// client also computes limits from the guards' remaining time, and uses the shorter ones.
 
 /// The minimum round interval with guards (250 ms). It is shorter than [`MIN_ROUND_INTERVAL`],
 /// because missing a reachable server now loses the guards.

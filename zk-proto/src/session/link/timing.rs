@@ -10,7 +10,7 @@ use crate::Config;
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// The minimum timeout in every fourth round: a dead name server delays a lookup by 5 s.
-const LONG_ATTEMPT: Duration = Duration::from_secs(5);
+const MIN_LONG_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// How long a server that has accepted the connection may be silent if its name has other
 /// addresses.
@@ -34,7 +34,7 @@ pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: 
     let default = match rounds % 4 {
         0 | 2 => share,
         1 => share * 2,
-        _ => (share * 4).max(LONG_ATTEMPT),
+        _ => (share * 4).max(MIN_LONG_ATTEMPT),
     };
     config.link_timeout.unwrap_or(default).max(Duration::from_millis(1))
 }

@@ -1,17 +1,14 @@
-//! Chooses the time limit of an attempt to connect.
+//! Chooses the time limit of an attempt to connect (a dial).
 //!
-//! A *silent* server, whose last attempt got no answer, may be dead or only slow. Waiting long for
-//! a dead one lets the session expire, but short attempts never reach a slow one.
+//! A server that did not answer its last attempt is *silent*. It may be dead or only slow. Waiting
+//! long for a dead one lets the session expire, but short attempts never reach a slow one.
 //!
-//! So the *ordinary* limit varies. A *round* dials each server in `rotation` once. The four rounds
-//! of a *cycle* allow 1, 2, 1 and 4 times a base time, which is at most a quarter of the session
-//! timeout. The state of the session caps that limit:
+//! So the limit varies by *round*, which is one attempt at each server. With three silent servers
+//! and a session timeout of 10 s, a new client allows 2.5 s per attempt in the first round. The
+//! next rounds allow 5, 2.5 and 10 s, and then this cycle repeats.
 //!
-//! | session | time limit of an attempt |
-//! |---|---|
-//! | none yet, or the last one has ended | the ordinary one |
-//! | may be alive | at most a share of its [`TimeLeft`] |
-//! | has probably expired | a high cap for one *favoured* server per round, a low cap for others |
+//! That is `ordinary_attempt_timeout`. A client with a session to resume usually allows less, so
+//! that it can try every server in the session's [`TimeLeft`].
 
 use core::time::Duration;
 
@@ -25,7 +22,7 @@ use crate::session::{
 
 const ROUNDS_PER_CYCLE: usize = 4;
 
-/// A round in which the ordinary limit is just the base time.
+/// The first round of a cycle, which gives slow servers no extra time.
 const BASE_ROUND: usize = 0;
 
 impl<T, W: Clone> Session<T, W> {
@@ -50,8 +47,8 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the time limit after this many rounds, regardless of when the session expires.
     fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
-        // Only a silent server gets more time. One that refused the last attempt may be restarting,
-        // and leave a dial unanswered when all its clients return. Redialling beats waiting then.
+        // Only a silent server gets more time. One that refused the last attempt may be restarting.
+        // It can miss an attempt when all its clients return, so retrying is better than waiting.
         let rounds = if self.rotation.is_current_silent() { rounds } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
     }
@@ -70,8 +67,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// The session may have survived if the whole ensemble was down: restarted servers keep it for
-    /// one more session timeout. Perhaps only one of them is reachable, so a whole round must
-    /// fit into that time. That leaves room to favour only one server.
+    /// one more session timeout. Perhaps only one of them is reachable, so a whole round must fit
+    /// into that time. That leaves room for a long attempt at only one server, the *favoured* one.
     fn attempt_timeout_after_expiry(&self, negotiated_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let rounds = self.completed_rounds();
@@ -85,8 +82,8 @@ impl<T, W: Clone> Session<T, W> {
         limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// Each server is favoured for a whole cycle, so that it gets the 2x and 4x rounds. If only one
-    /// is silent, it need not wait its turn.
+    /// The servers take turns. Each is favoured for a whole cycle, so that its turn includes the
+    /// long rounds. If only one server is silent, it is always favoured.
     fn is_server_favoured(&self) -> bool {
         let servers = self.rotation.len().max(1);
         let position_in_round = self.earlier_dials() % servers;
@@ -95,9 +92,8 @@ impl<T, W: Clone> Session<T, W> {
         position_in_round == cycle % servers || is_only_silent_server
     }
 
-    /// Called between two rounds. While the session had time left, all attempts were short, so
-    /// silent servers may only be slow. If all are silent and that time has just run out, this
-    /// skips to a round that allows more than the base time.
+    /// Called between two rounds. Skips to a long round if all servers are silent and the session
+    /// has just run out of time. They may only be slow: until now, attempts were kept short.
     pub(super) fn allow_for_slow_servers(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
@@ -106,17 +102,16 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Advances `dials`, from which the round and the favoured server are derived, so that the next
-    /// attempt gets extra time. That attempt goes to the first server, which must be favoured.
+    /// Makes the next attempt a long one. That requires a long round in which the first server is
+    /// favoured. Both are computed from `dials`, so this advances that counter.
     ///
-    /// With three servers, every third cycle favours the first: those that begin at rounds 0, 12,
-    /// 24 and so on. So round 5 skips to the cycle at 12, and within it to the 2x round, 13.
+    /// With three servers, the first is favoured in rounds 0 to 3, 12 to 15, and so on. So round 5
+    /// skips to 13, which allows twice the time of round 12.
     fn skip_to_long_round(&mut self) {
         let servers = self.rotation.len();
         // No dial is under way, so all `dials` belong to completed rounds.
         let next_round = self.dials as usize / servers;
         let favouring_cycle_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
-        // The 2x round if other servers wait their turn, or the 4x round for a single server.
         let target_round = favouring_cycle_start + timing::long_round(servers);
         self.dials = u32::try_from(target_round.saturating_mul(servers)).unwrap_or(self.dials);
     }

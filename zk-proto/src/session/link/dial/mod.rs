@@ -1,6 +1,6 @@
-//! Starts each attempt to connect, and chooses the back-off after a failed one.
+//! Starts each attempt to connect (a *dial*), and chooses the back-off after a failed one.
 //!
-//! The client dials its servers in *rounds*: one attempt at each, in the order of `rotation`. It
+//! The client dials in *rounds*: each server once, in the order of the server list (`rotation`). It
 //! shortens the configured back-off if the session could expire meanwhile.
 
 mod attempt_timeout;
@@ -28,9 +28,9 @@ impl<T, W: Clone> Session<T, W> {
         self.cancel_status_probe();
         self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // For a new session, the driver avoids cached addresses. They may now belong to another
-        // ensemble, which would refuse to resume our session, but would grant a new one.
-        // A session is not resumable if only a read-only server knows it.
+        // Tells the driver to avoid cached addresses when it starts a new session. They may now
+        // belong to another ensemble. That ensemble would refuse to resume a session, but would
+        // grant a new one.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
@@ -40,8 +40,6 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn begin_round(&mut self) {
-        // Until the session timeout passes, attempts are kept short, perhaps too short for a slow
-        // server. If it passed in the last round and no server answered, try a long attempt.
         self.allow_for_slow_servers();
         self.round_began = self.now;
     }
@@ -60,9 +58,8 @@ impl<T, W: Clone> Session<T, W> {
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
-        // `liveness` tracks when an outage began, and its cause (`Lapse`). Usually a disconnect has
-        // reported that, and this call does nothing. But a session taken over from another client
-        // begins in an outage, without any disconnect.
+        // A session taken over from another client starts without a connection, so its outage
+        // begins here. After a disconnect, the outage is already recorded and this does nothing.
         if self.has_session_id() {
             self.liveness.handle_disconnected(self.now, Lapse::Disconnected);
         }

@@ -30,16 +30,15 @@ impl<T, W: Clone> Session<T, W> {
         let server = server.clone();
         let closed_during_handshake = self.is_handshake_closed_by_peer(&cause);
 
-        // These steps read the link's phase, so they precede `go_offline`, which replaces it. A
-        // *late write* is an unanswered one that the old server may still apply.
+        // These calls read the link's phase, so they precede `go_offline`, which replaces it.
         #[cfg(feature = "recipes")]
         self.track_late_writes(&cause);
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // Only one server knows a local session (see `local_session`). So if another reports an
-        // expiry before the timeout has passed, the client redials its last server once. If that
-        // redial is what has just failed, the expiry stands.
+        // With `localSessionsEnabled`, only server A may know the session, so B reports it as
+        // expired. The client then dials A once more. If that dial has just failed, the client
+        // accepts the expiry.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
@@ -78,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
         if backoff.is_zero() {
             self.dial();
         } else {
-            // Use the pause to diagnose the outage: ask a server whether it has a leader.
+            // Use the back-off to diagnose the outage: ask a server whether it has a leader.
             self.probe_server_status();
         }
     }
@@ -98,8 +97,8 @@ impl<T, W: Clone> Session<T, W> {
         if *cause != DisconnectReason::Left && self.dials as usize >= dials_per_round {
             self.has_failed_round = true;
         }
-        // Endless failed logins would keep the session and its locks alive. They get a pause that
-        // lets it expire.
+        // Each handshake renews the session, even if the SASL login then fails. If logins keep
+        // failing, a long back-off lets the session expire, which frees its locks.
         self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_among(dials_per_round))
     }
 
@@ -168,8 +167,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
-        // Watches not yet restored may have missed changes. The next `setWatches` must ask
-        // for those too, although other replies may have advanced `last_zxid`.
+        // If a `setWatches` has not succeeded on this link, the next link must ask for the changes
+        // since the same zxid. Starting at a newer `last_zxid` would skip events.
         let unrestored_since = self.unrestored_since(&ready);
         if let Some(registry) = self.watches.existing() {
             registry.link_lost(unrestored_since);
@@ -183,7 +182,7 @@ impl<T, W: Clone> Session<T, W> {
         resend_limits::record_connection_loss(&mut ready.in_flight, &cause);
         self.shrink_combined_requests(&mut ready);
         self.requeue_or_fail_requests(ready);
-        // For the same reason, learn the reply size of lost `multiRead`s with `exists` calls.
+        // A lost `multiRead` may have too large a reply. Estimate its size with `exists` calls.
         self.measure_lost_reads();
         // The reason to report if guards, such as locks, expire before the session reconnects.
         let lapse = if cause == DisconnectReason::Silence { Lapse::Stalled } else { Lapse::Disconnected };

@@ -41,14 +41,14 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// If a write is among the `lost` requests, returns the id of the oldest lost or queued program
-    /// write. Queued writes fail from that id on. Writes that allow a resend are exempt.
+    /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// The program may pipeline its own writes (`WriteKind::Program`), such as creates of `/a` and
-    /// `/a/b`. So each of them may depend on the lost write.
+    /// Suppose that the program pipelines creates of `/a` and `/a/b`, and the first is lost. The
+    /// second must not be sent without it. So failing starts at the program's oldest lost or queued
+    /// write. Writes that allow a resend are exempt.
     ///
-    /// A recipe awaits the writes that it relies on, so its writes ahead of that id are safe. Later
-    /// ones are not: a queue's `put` may announce a node that the program has just tried to create.
+    /// A recipe's writes before that id are safe, because a recipe awaits the writes that it needs.
+    /// Its later writes fail too: a queue's `put` may announce `/a` to other clients.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -79,8 +79,8 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
-    // A request without a caller was either abandoned, or made by the session for this link.
-    // A prioritized request gave up its id to overtake others, so it has no place to return to.
+    // A request without a caller was either abandoned, or made by the session for this link. The
+    // send queue is sorted by id, and a prioritized request no longer has its own id.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !can_requeue || entry.lost_repeatedly_error(server_has_replied).is_some() {
         return false;

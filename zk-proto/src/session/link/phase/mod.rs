@@ -59,7 +59,7 @@ pub(in crate::session) struct ConnectAttempt {
     pub(crate) since: Instant,
     /// When the link must be ready.
     pub(crate) deadline: Instant,
-    /// The step that the byte stream is in, if the driver reports it.
+    /// The stage that the byte stream is in, if the driver reports it.
     pub(crate) stage: Option<Stage>,
     /// The number of addresses of the server's name, if the driver reports it.
     pub(crate) addresses: usize,
@@ -88,8 +88,8 @@ pub(in crate::session) struct Accepted {
 }
 
 impl Accepted {
-    /// Returns which replies prove that the session is alive. A read-only server cannot prove that
-    /// for a session that the quorum knows (`is_resumable`), only for one that is local to it.
+    /// Returns which replies prove that the session is alive. `is_resumable` means that the quorum
+    /// knows the session. The quorum can then expire it without a read-only server noticing.
     pub(super) fn proof_rule(&self, is_resumable: bool) -> ProofRule {
         match self {
             Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
@@ -136,7 +136,7 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns the step that an unfinished link waits for, if it is known.
+    /// Returns the stage of an unfinished link, if it is known.
     pub(crate) fn stage(&self) -> Option<Stage> {
         match self {
             Self::Dialing(attempt) => attempt.stage,

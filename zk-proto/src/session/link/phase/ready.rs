@@ -44,7 +44,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) in_flight: VecDeque<Entry<T>>,
     /// Decides how many requests may be in flight.
     pub(crate) window: Window,
-    /// Decides which requests may be in flight together.
+    /// Keeps writes apart from operations that the server may not support, because those can cause
+    /// a disconnect.
     pub(crate) gate: Gate,
     /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
     /// others.
@@ -56,13 +57,12 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
 
-    // Restoring and removing watches.
-    /// Watches that have to be set again.
+    // Watches. To *replay* them is to send them in `setWatches` after a reconnect.
+    /// Watches that have yet to be replayed.
     pub(crate) replay: Option<Box<Replay>>,
-    /// The last transaction that the session had seen at the handshake. All watches are set again
-    /// from there.
+    /// The replay asks for the events after this zxid.
     pub(crate) replay_zxid: Zxid,
-    /// Watches that the server was too busy to set again.
+    /// Watches that the server was too busy to replay.
     pub(crate) throttled_replay: Option<Box<Throttled>>,
     /// Watches that the server was too busy to remove.
     pub(crate) throttled_removals: Option<Box<ThrottledRemovals>>,
@@ -86,8 +86,8 @@ pub(in crate::session) struct Ready<T> {
     // The server's capabilities.
     /// The operations that the server does not support, or seems not to support.
     pub(crate) unsupported: OpSet,
-    /// The certain part of `unsupported`: operations that the server has refused on this link, and
-    /// those of the same or later releases. It cannot have applied them, so a resend is safe.
+    /// The operations that the server has refused as unknown on this link, and all others from the
+    /// same or a later ZooKeeper release. It cannot have applied them, so a resend is safe.
     pub(crate) refused_ops: OpSet,
 
     // Moving to another server.
@@ -126,8 +126,8 @@ impl<T> Ready<T> {
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
             refused_ops: OpSet::EMPTY,
-            // `unproven` operations may be unsupported, which only trying them shows. ClickHouse
-            // Keeper lists its features instead.
+            // With ZooKeeper, only trying an operation shows whether it is supported. Until then,
+            // it is `unproven`. ClickHouse Keeper lists its features instead.
             gate: Gate::new(if outcome.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
             bundles_reads: true,
             pause_until_drained: false,

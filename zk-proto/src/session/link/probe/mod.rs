@@ -168,8 +168,8 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
             // A preferred server is available and up to date.
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // A run of closed handshakes suggested that all servers are behind. This answer does
-            // not confirm it, so forget that run.
+            // The probe does not confirm that all servers are behind. Start counting closed
+            // handshakes anew.
             Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
             Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }

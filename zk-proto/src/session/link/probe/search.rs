@@ -35,8 +35,8 @@ impl Search {
         Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
     }
 
-    fn schedule_next(&mut self, now: Instant, expiry_limit: Duration) {
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(expiry_limit);
+    fn schedule_next(&mut self, now: Instant, max_pause: Duration) {
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(max_pause);
         self.due = now + self.pause;
     }
 }
@@ -44,17 +44,17 @@ impl Search {
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn search_writable(&mut self) {
         let now = self.now;
-        let expiry_limit = self.max_probe_interval();
+        let max_pause = self.max_probe_pause();
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.writable_search {
-            search.schedule_next(now, expiry_limit);
+            search.schedule_next(now, max_pause);
         }
         // Without a server to ask, the search stays scheduled, because the server list may change.
         let Some(server) = self.rotation.next_writable_probe() else { return };
         let id = self.new_link_id();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
         // Only one probe runs at a time, so a silent server must not hold up the next probe.
-        probe.deadline = now + PROBE_TIMEOUT.min(expiry_limit);
+        probe.deadline = now + PROBE_TIMEOUT.min(max_pause);
         self.probe = Some(Box::new(probe));
     }
 
@@ -62,9 +62,9 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.preferred_search {
-            // The current server keeps the session alive.
-            let expiry_limit = Duration::MAX;
-            search.schedule_next(now, expiry_limit);
+            // There is no hurry, because the current server keeps the session alive.
+            let max_pause = Duration::MAX;
+            search.schedule_next(now, max_pause);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
         // A server whose last zxid is older than the session's would refuse the handshake.
@@ -76,7 +76,7 @@ impl<T, W: Clone> Session<T, W> {
     /// A read-only server is cut off from the quorum, so heartbeats to it do not stop the leader
     /// from expiring the session. A writable server must be found before that. There is no hurry if
     /// only the read-only server knows the session (`!is_resumable`).
-    fn max_probe_interval(&self) -> Duration {
+    fn max_probe_pause(&self) -> Duration {
         let other_servers = match self.rotation.servers_per_name() {
             1 => self.rotation.len() - 1,
             // The list is a single name with several addresses. The session does not know which one
@@ -92,7 +92,7 @@ impl<T, W: Clone> Session<T, W> {
         let last_confirmed = self.liveness.confirmed();
         let lost_quorum_at = last_confirmed.unwrap_or_default();
         match TimeLeft::new(identity.timeout, last_confirmed, lost_quorum_at, self.now) {
-            Some(time_to_expiry) => time_to_expiry.max_probe_interval(other_servers),
+            Some(time_to_expiry) => time_to_expiry.max_probe_pause(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
             None => identity.timeout / 2,

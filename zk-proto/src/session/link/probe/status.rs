@@ -7,7 +7,7 @@ use crate::{
     session::{Session, link::phase::Phase, loss::ServerStatus},
 };
 
-/// The most routine probes to send in one outage, if none gets an answer.
+/// The most probes to send in one outage, not counting rechecks (`is_status_recheck_due`).
 const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
@@ -22,12 +22,11 @@ impl<T, W: Clone> Session<T, W> {
         self.start_probe(server, Question::IsServing);
     }
 
-    /// Returns whether to ask again although the routine probes are over.
+    /// Returns whether to ask again despite `MAX_STATUS_PROBES`: after 4, 8, 16, … rounds.
     ///
-    /// A server that had no leader at first may later be *behind*: its last zxid is older than the
-    /// session's, so it still closes each handshake. `record_closed_handshake` looks for such a
-    /// server only if all servers close handshakes. In other cases, such as one server being down,
-    /// this asks at growing intervals: after 4, 8, 16, … rounds.
+    /// The answer can change. A server that had no leader may come back *behind*, with an older
+    /// zxid than the session's, and still close each handshake. If all servers close handshakes, no
+    /// recheck is needed, because `record_closed_handshake` probes them.
     fn is_status_recheck_due(&self) -> bool {
         // This is `rotation.len()`, but never zero.
         let servers = self.round_len();
@@ -49,7 +48,7 @@ impl<T, W: Clone> Session<T, W> {
             // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
-        // One answer is enough, so use up the remaining routine probes.
+        // One answer is enough, so only rechecks may follow.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }

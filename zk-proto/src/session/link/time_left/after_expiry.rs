@@ -1,7 +1,8 @@
-//! Paces dials once the session should have expired.
+//! Limits connection attempts and back-offs once the session should have expired.
 //!
-//! A restarted ensemble keeps its old sessions for one more session timeout. So a round, which is
-//! one attempt at each server, has to fit into that time.
+//! The session may have survived if the ensemble was down: a restarted ensemble keeps it for one
+//! more session `timeout`. So a *round*, one attempt at each server, has to fit into that time.
+//! With three servers and a timeout of 10 s, one attempt gets 5 s and the others 1.25 s each.
 
 use core::time::Duration;
 

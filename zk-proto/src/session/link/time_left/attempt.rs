@@ -1,11 +1,12 @@
 //! Divides the time until the session expires among the attempts to reconnect.
 //!
 //! With 6 s to spend and three servers, each attempt gets 1.5 s, which leaves 1.5 s for a retry.
-//! *Silent* servers, whose last attempt got no answer, share a single part. Guards, such as held
-//! locks, expire before the session does, and so can shorten an attempt further.
+//! Servers that did not answer their last attempt are *silent*, and together count as one server.
+//! If two of the three are silent, they get 1 s each, the third gets 2 s, and 2 s remain.
+//!
+//! *Guards*, such as held locks, expire before the session does, and can shorten attempts further.
 //!
 //! The `MIN_*` and `MAX_*` bounds are fractions of the session timeout, `self.timeout`.
-//! `SHORTEST_ATTEMPT` is an absolute minimum, for very short session timeouts.
 
 use core::time::Duration;
 

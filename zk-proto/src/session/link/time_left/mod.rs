@@ -24,7 +24,7 @@ pub(super) use attempt::Candidate;
 /// The least time for an attempt, however little is left: a busy server takes a while to answer.
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 
-/// The least pause between dials, so that a long list of servers does not keep the client busy.
+/// The shortest back-off between dials, so that a long server list does not keep the client busy.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl TimeLeft {
         Self { guards_left, ..self }
     }
 
-    /// Returns the time that attempts and pauses can share: the time left, minus a safety reserve.
+    /// Returns the time that dials and back-offs share: the time left, minus a safety reserve.
     fn budget(&self) -> Duration {
         self.left.saturating_sub(SAFETY_RESERVE.of(self.timeout))
     }
@@ -87,8 +87,8 @@ impl TimeLeft {
         let longest = match round {
             // The back-offs share a quarter of the interval, which leaves most of it for dials.
             Round::Open { targets } => round_interval / 4 / divisor(targets),
-            // Wait for the rest of the interval. Even after a slow round, keep a short pause, whose
-            // jitter spreads the clients out.
+            // Wait for the rest of the interval. Even after a slow round, keep a short back-off,
+            // whose jitter spreads the clients out.
             Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
         cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
@@ -112,7 +112,7 @@ impl TimeLeft {
 
     /// Returns the longest pause between two probes while the client searches `servers` servers for
     /// a writable one, which can save the session.
-    pub(super) fn max_probe_interval(&self, servers: usize) -> Duration {
+    pub(super) fn max_probe_pause(&self, servers: usize) -> Duration {
         (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
     }
 }
