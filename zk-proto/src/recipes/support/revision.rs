@@ -4,9 +4,9 @@ use crate::{Zxid, record::Stat};
 
 /// The fields of a `Stat` that only creating a node or setting its data changes.
 ///
-/// Revisions are equal or not; they have no order. Servers that were restored from a backup show
-/// older states again. Servers that were emptied, and a single server that was restored, also use
-/// their zxids a second time, so a revision also includes `ctime` and `mtime`.
+/// Revisions have no order, because servers that were restored from a backup show older states
+/// again. Zxids can even repeat, after all servers were emptied or a single server was restored.
+/// That is why a revision includes `ctime` and `mtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Revision {
     czxid: Zxid,

@@ -1,19 +1,20 @@
 //! Limits the size of the transactions into which recipes batch their writes.
 //!
-//! There are two limits. Each transaction must be small enough for the servers to accept. And the
-//! average must be much smaller, because a server keeps its recent transactions in its heap. The
-//! client lowers that average by sending padding: tiny transactions without effect.
+//! Each transaction must be small enough for the servers to accept. But a server also keeps its
+//! last 500 transactions in its heap, and 500 batches of 512 KiB are 250 MiB. So the client follows
+//! large batches with *padding*: tiny transactions without effect. Seven of them after each such
+//! batch bring the average down to 64 KiB.
 
 use std::sync::Arc;
 
 use crate::{acl::DefaultAcl, client::Client, path::CONFIG_NODE, request::Op};
 
 /// The maximum size of a transaction in a server's log: half of what the followers of 3.4 accept.
-const TRANSACTION_BYTES: usize = 512 << 10;
+const MAX_TRANSACTION_BYTES: usize = 512 << 10;
 
 /// The maximum average size. A server keeps its last 500 transactions in memory
 /// (`commitLogCount`), and each takes several times its size there.
-const AVERAGE_BYTES: usize = 64 << 10;
+const MAX_AVERAGE_BYTES: usize = 64 << 10;
 
 /// Room for the ids of a session that the client cannot know, such as the subject of its
 /// certificate or its Kerberos principal.
@@ -34,8 +35,8 @@ impl WriteBudget {
         let (frame_bytes, id_bytes) = client.write_sizes();
         Self {
             client: client.clone(),
-            // Keep the same margin below `frame_bytes`, the maximum size of a request.
-            limit: TRANSACTION_BYTES.min(frame_bytes / 2),
+            // `frame_bytes` is the maximum size of a request. Leave half of it as a margin.
+            limit: MAX_TRANSACTION_BYTES.min(frame_bytes / 2),
             default_acl: client.default_acl(),
             auth_bytes: id_bytes + UNKNOWN_IDS_BYTES,
         }
@@ -46,8 +47,8 @@ impl WriteBudget {
         op.logged_bytes(self.client.root(), self.default_acl.as_deref(), self.auth_bytes)
     }
 
-    /// Accounts for `ops`, which a server has applied in `transaction_count` transactions. Sends
-    /// padding until the average size is down to [`AVERAGE_BYTES`], or until there are as many
+    /// Sends padding after a server has applied `ops` in `transaction_count` transactions. Stops
+    /// when the average size is down to [`MAX_AVERAGE_BYTES`], or when there are as many
     /// transactions as there would be without batching.
     ///
     /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
@@ -60,15 +61,14 @@ impl WriteBudget {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let padding_count = self.client.with_write_credit(|credit| {
             // `credit` is the allowance that earlier transactions have left unused.
-            let allowed = *credit as usize + transaction_count * AVERAGE_BYTES;
+            let allowed = *credit as usize + transaction_count * MAX_AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
-            // Never send more transactions in total than one for each operation.
             let max_padding = ops.len() - transaction_count;
-            // A padding transaction counts as empty, so it offsets `AVERAGE_BYTES`.
-            let padding_count = excess.div_ceil(AVERAGE_BYTES).min(max_padding);
-            let unused = (allowed + padding_count * AVERAGE_BYTES).saturating_sub(bytes);
+            // A padding transaction counts as empty, so it offsets `MAX_AVERAGE_BYTES`.
+            let padding_count = excess.div_ceil(MAX_AVERAGE_BYTES).min(max_padding);
+            let unused = (allowed + padding_count * MAX_AVERAGE_BYTES).saturating_sub(bytes);
             // Without a cap, many small writes would pay for a long run of large ones.
-            *credit = unused.min(TRANSACTION_BYTES) as u32;
+            *credit = unused.min(MAX_TRANSACTION_BYTES) as u32;
             padding_count
         });
         for _ in 0..padding_count {

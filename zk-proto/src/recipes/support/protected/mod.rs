@@ -1,14 +1,15 @@
 //! Creates an ephemeral node without losing track of it, like Curator's protected mode.
 //!
-//! If the reply to a create is lost, the node may exist. A blind resend would leave it ahead of all
-//! others in a queue until the session ends (CURATOR-45). So the client searches first:
+//! Suppose that a server creates `/locks/lock-0000000007`, but the reply is lost. A blind resend
+//! would create node 8, and node 7 would block the lock until the session ends (CURATOR-45). So
+//! before it resends, the client searches for a node of its session with the requested prefix:
 //!
-//! * A **unique prefix**, such as a GUID, identifies the node.
-//! * A **common prefix**, such as `lock-`, may match the nodes of several callers in this session.
-//!   So each caller reserves its node in the client's memory ([`NodeReservation`]). After a lost
-//!   reply, it takes any unreserved match of this session, because no other caller is using that.
+//! * With a **unique prefix**, such as a GUID, any match is the right node.
+//! * With a **common prefix**, such as `lock-`, a match may belong to another caller in this
+//!   session. So each caller reserves its node in the client's memory ([`NodeReservation`]), and
+//!   the search skips reserved nodes.
 //!
-//! A stalled server can deliver a lost create [late](super::lost_write), after the search. While
+//! A stalled server can deliver the first create [late](super::lost_write), after the search. While
 //! that is possible, the client looks for such a duplicate periodically, and deletes it.
 
 mod guarded_create;
@@ -121,8 +122,8 @@ impl Creator<'_> {
             || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // Tracks whether a connection is lost from here on: only then can a create be late. After
-        // an error it is not needed, because dropping `guard` cleans up.
+        // If the create succeeds, `tracker` tells whether a lost copy of it can still arrive. If it
+        // fails, dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.
@@ -153,7 +154,7 @@ impl Creator<'_> {
         let (created_path, reservation) = guard.create(send, find).await?;
         let path_prefix = self.path;
         guard.set_reserved_path(path_prefix, created_path, reservation);
-        // The reservation protects this node, so the background removal of duplicates can start.
+        // This deletes unreserved duplicates, so it must start after this node is reserved.
         guard.remove_late_nodes();
         Ok(())
     }
@@ -170,9 +171,10 @@ impl Creator<'_> {
 
 /// Sends one create of a node with a common prefix, and reserves the node when the reply arrives.
 ///
-/// Searches and cleanups take any unreserved node, and the caller may not be polled for a long
-/// time. So a background task awaits the reply and reserves the node. It has a head start, because
-/// replies arrive in order, and a search must first list the node and then read it.
+/// Until the node is reserved, another caller's search can take it or delete it. This caller may
+/// not be polled for a long time, so a background task awaits the reply and reserves the node. That
+/// task has a head start: replies arrive in order, and a search must first list the node and then
+/// read it.
 ///
 /// Returns `None` if another caller's search wins that race, or the client has ended.
 async fn create_and_reserve(

@@ -1,9 +1,11 @@
-//! The guard of an ephemeral node: it deletes the node when it is dropped.
+//! A guard that deletes an ephemeral node, such as a lock's, when it is dropped.
 //!
 //! The guard is made before the create is sent, so that a cancelled call leaves no node.
 //!
-//! A *late create* is one whose reply was lost, and that a stalled server delivers later. It can
-//! bring a deleted node back. While that is possible, the client keeps looking for the node.
+//! One delete may not be enough. Suppose that a create is stuck in a stalled server. The client
+//! resends it to another server, uses the node and deletes it. The first server then recovers and
+//! delivers its copy, which brings the node back. While such a *late create* is possible, the
+//! client keeps looking for the node, to delete it again.
 
 use crate::{
     SessionId, Zxid,
@@ -42,8 +44,9 @@ pub(crate) struct OwnNode {
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
-        // A node that is recognized by its data is a work queue's claim. Tell the search for
-        // orphans to read the nodes below this parent. The zxid range is unused for claims.
+        // After a reconnect, the client searches for nodes that have lost their guard. It can
+        // recognize a `ByToken` node (a work queue's claim) only by its data. So tell it to read
+        // the children of this parent. It ignores the zxid range for `ClaimsBelow`.
         if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
             orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
         }
@@ -67,11 +70,11 @@ impl OwnNode {
     /// Returns the guard of a node at `path` that is about to replace this one, when a write lock
     /// is downgraded. The lock is held throughout, so the guard inherits this node's creation zxid.
     pub(crate) fn replacement_at(&self, path: String) -> Self {
-        let mut successor =
+        let mut replacement =
             Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
-        successor.created = self.created;
-        successor.connections = self.connections;
-        successor
+        replacement.created = self.created;
+        replacement.connections = self.connections;
+        replacement
     }
 
     /// Deletes the node.
@@ -99,9 +102,9 @@ impl OwnNode {
         });
     }
 
-    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default). This is
-    /// for a marker node that makes the lost transaction of `tracker` fail. That transaction was
-    /// reported as not applied, so it must never succeed.
+    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default). Use it
+    /// when a lost transaction would create this same node, and is reported as not applied. While
+    /// the node exists, that transaction fails with `NodeExists`. `tracker` is the transaction's.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);

@@ -1,8 +1,11 @@
-//! A one-shot watcher that also finds changes without an event, by *checking* the node's `Stat`:
+//! A one-shot watcher that also finds the changes for which the server sends no event.
+//!
+//! It rereads the node's `Stat`, which is called a *check*. If a check shows a new `mzxid`, for
+//! example, a data watcher returns `NodeDataChanged` as if the server had sent it. Checks run:
 //!
 //! * Periodically, because a server drops the event of a node that the client may not read.
-//! * After a reconnect, because a server then fires only the watches of nodes that are newer than
-//!   what the client has seen. A restore from a backup makes nodes older.
+//! * After a reconnect. The server then reports a change only if its zxid is above the last one
+//!   that the client has seen. That misses a node which a restore from a backup has rolled back.
 
 use core::{fmt, pin::Pin};
 
@@ -120,7 +123,8 @@ async fn poll_for_change(
                 None => denied_checks = 0,
             },
             Err(Error::Server(ErrorCode::NoAuth)) => denied_checks += 1,
-            // Periodic checks may be turned off, so make the recipe read the node itself.
+            // There may be no further check, because periodic checks can be turned off. `Resync`
+            // makes the recipe read the node itself.
             Err(error) if trigger == Trigger::Reconnect && is_overload(&error) => break WatchedEventKind::Resync,
             // The next check asks again, and the watcher reports the end of the session.
             Err(_) => {}

@@ -29,7 +29,7 @@ impl Backoff {
     pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
     /// For a task that may repeat a request for each of many nodes.
     pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
-    /// For a read that causes several disconnects each time. Doubles five times, to 16 minutes.
+    /// For a read that breaks the connection each time. Doubles five times, to 16 minutes.
     pub(crate) const DISCONNECTING_READ: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
 
     const fn new(first: Duration, longest: Duration) -> Self {

@@ -1,7 +1,7 @@
 //! Lets a caller make a background task retry now, instead of after its back-off.
 //!
-//! Calls such as a cache's `synced` return the error that a background task has stored. Returning
-//! that error at once would have two drawbacks:
+//! Suppose that a cache's task gets `NoAuth`. It stores the error and backs off. The program then
+//! calls the cache's `synced`. Returning the stored error at once would have two drawbacks:
 //!
 //! * A program that retries the call in a loop would never yield, so the driver could not run.
 //! * The error may be out of date. An operator may have fixed the ACL while the task backs off.
