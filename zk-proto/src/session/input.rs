@@ -1,9 +1,8 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
-//! A server must time out if it is silent, but also if it only trickles bytes. So the session keeps
-//! two timestamps in a `Contact`: when any bytes last arrived, and when the current frame last made
-//! *progress*. Progress is the arrival of another *part* of 16 KiB. Huge frames have larger parts,
-//! so that no frame can restart the timeout more than about 256 times.
+//! A large reply may take long to arrive, but a server that sends one byte a second must still time
+//! out. So an incomplete frame has its own timeout, which restarts only when another *part* of the
+//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -62,7 +61,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Updates both timestamps. Discards the bytes of a reply that is being skipped.
+    /// Records in `contact` when the server last sent bytes, and when the current frame last made
+    /// progress. Discards the bytes of a reply that is being skipped.
     #[inline(always)]
     fn handle_arrived_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;
@@ -74,8 +74,8 @@ impl<T, W: Clone> Session<T, W> {
         if !has_new_bytes && !ready.backpressured {
             return;
         }
-        // Nor is it to blame if this process was suspended. A running client would have dropped the
-        // connection after `max_silence`, so a longer silence reveals that case.
+        // A running client drops the connection after `max_silence`. If more time has passed, this
+        // process must have been suspended, which is not the server's fault either.
         let was_suspended = contact.last_heard().plus_nanos(max_silence) <= now;
         let was_not_reading = ready.backpressured || was_suspended;
         contact.handle_bytes(now);

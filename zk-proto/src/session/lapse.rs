@@ -1,16 +1,12 @@
-//! When guards stop trusting the session.
+//! Computes when guards, such as held locks, *lapse*: the session may have expired, so they count
+//! as lost.
 //!
 //! A reply *confirms* the session if it proves that the session was alive when the request was
-//! sent. Guards, such as held locks, *lapse* (are presumed lost) if no confirmation follows in
-//! time:
+//! sent. Suppose that the last such request was sent at 0 s, with a session timeout of 30 s and a
+//! safety margin of 5 s. Guards then lapse at 25 s (`valid_until`).
 //!
-//! | state | guards lapse at | which is the last confirmation plus |
-//! |---|---|---|
-//! | disconnected | `valid_until` | the session timeout minus a safety margin |
-//! | connected | `lapses_at` | the same, but at least half the timeout |
-//!
-//! Without that minimum, a very large margin would make guards lapse between two heartbeats of a
-//! healthy connection. After a disconnect the session is really at risk, so all the margin applies.
+//! A very large margin would make guards lapse between two heartbeats of a healthy connection. So
+//! while the session is connected, they last at least half the timeout (`lapses_at`).
 
 use super::Session;
 #[cfg(feature = "recipes")]
@@ -38,10 +34,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns `valid_until` as last published in `State::Suspended`, or else its current value.
-    /// The two can differ during a reconnect, whose handshake confirms the session before the state
-    /// changes. A background task ends each guard according to the published state, and the guard's
-    /// getters must agree with that task.
+    /// Returns the `valid_until` that `State::Suspended` has announced, or else the current one.
+    ///
+    /// During a reconnect, the handshake extends `valid_until` while the state is still
+    /// `Suspended`. Guards lapse at the announced time nevertheless, so their getters must use it.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {
@@ -61,12 +57,13 @@ impl<T, W: Clone> Session<T, W> {
     #[cfg(feature = "recipes")]
     pub(crate) fn lapse_cause(&self, now: Instant) -> super::Lapse {
         let confirmed = self.last_confirmed().unwrap_or(now);
-        // If the driver's own delays explain most of the silence, blame the program (`Late`).
-        let past_delays = self.history.late_since(confirmed);
-        let current_delay = self.driver_lateness(now);
-        let total_delay = past_delays + current_delay;
+        // A driver that runs late sends its heartbeats late. If that explains most of the silence,
+        // blame the program.
+        let past_lateness = self.history.late_since(confirmed);
+        let current_lateness = self.driver_lateness(now);
+        let total_lateness = past_lateness + current_lateness;
         let silence = now.saturating_since(confirmed);
-        let is_stalled = super::loss::is_program_stalled(total_delay, silence, self.timeout());
+        let is_stalled = super::loss::is_program_stalled(total_lateness, silence, self.timeout());
         if is_stalled { super::Lapse::Late } else { self.liveness.why_unconfirmed() }
     }
 }

@@ -1,14 +1,11 @@
 //! Commits a [`Transaction`](super::Transaction) as one `multi`, which fails if any node has
 //! changed since it was read.
 //!
-//! The `multi` checks the versions of existing nodes. ZooKeeper cannot check that a node is still
-//! absent, so the `multi` creates such a node and deletes it again.
+//! For example, a transaction reads `/a` at version 3 and sets `/b`, which is at version 5. Its
+//! `multi` is `check(/a, 3)` and `setData(/b, 5)`.
 //!
-//! If the reply is lost, the client reads the nodes to see whether the `multi` was applied. Even if
-//! it was not, a stalled server may still deliver it. [`conditional::write`] handles that case:
-//!
-//! * It resends a `multi` that sets data. Both copies expect the same version, so one must fail.
-//! * It returns `Unknown` for one that only creates or deletes, as no version stops the late copy.
+//! If the reply is lost, the client reads `/b` to see whether the `multi` was applied. Even if it
+//! was not, a stalled server may still deliver it. [`conditional::write`] handles that case.
 
 use std::collections::BTreeMap;
 
@@ -105,13 +102,11 @@ impl Commit {
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // The first transmission and a resend are identical.
         let send_copy = |_transmission| self.send(retries, &plan);
         conditional::write(&client, ResendEffect::of(&plan.ops), send_copy, on_lost_reply).await
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
-        // Flow control keeps few `AtMostOnce` writes in flight, as a disconnect hides their result.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
@@ -137,8 +132,8 @@ impl Commit {
     }
 
     /// Validates a read-only transaction by reading its nodes again, after the server has refused
-    /// the `multi`. A read-only server refuses any `multi`, and an ACL may forbid the creates that
-    /// check for absence.
+    /// the `multi`. A read-only server refuses any `multi`. An ACL can also forbid it, because the
+    /// `multi` checks that a node is absent by creating and deleting it.
     async fn check_by_reading(&self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
         let stat = |node: &Node| match node.read {
             Some(State::Present(_, stat)) => Some(stat),

@@ -1,7 +1,8 @@
-//! *Markers*: nodes that prove that the write of an [`Update`](super::Update) was applied.
+//! Marker nodes, which show whether the write of an [`Update`](super::Update) was applied.
 //!
-//! The write's transaction also creates the marker, an ephemeral node with a unique name below
-//! `<path>-ops`. After a lost reply, the client checks whether the marker exists.
+//! Suppose that a client raises `/count` from 5 to 6 and loses the reply. Reading 6 proves nothing,
+//! because another client may have written it. So with `Effect::ExactlyOnce`, the same transaction
+//! creates a *marker*: the empty ephemeral node `/count-ops/<unique name>`.
 
 use crate::{
     SessionId,
@@ -24,7 +25,6 @@ use crate::{
 /// Chooses the marker's path for a write to the node `target`, and returns a guard for that path.
 pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
-    // A unique name of 32 hexadecimal digits.
     let name = new_node_guid(client, session, &parent).to_hex();
     let path = child(&parent, &name);
     // The node does not exist yet. When dropped, this guard searches `parent` for the name, and

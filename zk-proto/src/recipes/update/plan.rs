@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) struct Preconditions<'a> {
     pub(super) must_stay_absent: BTreeSet<String>,
-    /// The states to compare after a lost reply. A new node uses its parent's child list.
+    /// The state of each node to be changed. After a lost reply, it is compared with the server's.
     pub(super) prior_states: Vec<(&'a str, PriorState)>,
 }
 
@@ -36,6 +36,7 @@ impl Plan<'_> {
         self.ops.len() == self.check_count
     }
 
+    /// Returns whether operation `index` is a create that does not belong to an absence check.
     pub(super) fn adds_node_at(&self, index: usize) -> bool {
         index >= self.check_count && matches!(self.ops.get(index), Some(Op::Create(_)))
     }
@@ -79,6 +80,7 @@ impl Commit {
         for (path, node) in &self.nodes {
             match (&node.read, &node.intent) {
                 (Some(State::Absent), Intent::Write(_)) => {
+                    // A missing node has no `Stat`, but its creation changes the parent's `pzxid`.
                     let parent = path::parent(path).unwrap_or("/");
                     if let Some(stat) = self.client.exists(parent).resend().retry_throttled().await? {
                         prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));
@@ -98,11 +100,11 @@ impl Commit {
         Ok(Preconditions { must_stay_absent, prior_states })
     }
 
-    /// Returns the highest missing node among `path` and its ancestors. Only that node has a
-    /// parent, so only it can be created and deleted to check that `path` is absent.
+    /// Returns the node whose absence check covers `path`. If `/a` exists and `/a/b` does not, that
+    /// is `/a/b` even for `/a/b/c`, because a create needs an existing parent.
     ///
-    /// Returns `None` if this transaction creates one of these nodes, which is such a check
-    /// already.
+    /// Returns `None` if this transaction creates one of the missing nodes. That create fails if
+    /// the node exists, so no other check is needed.
     async fn highest_missing(&self, path: &str) -> Result<Option<String>, Error> {
         let mut highest = path;
         loop {

@@ -59,7 +59,8 @@ async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Resu
     let mut missing = path;
     while let Some(parent) = path::parent(missing) {
         if let Some(stat) = exists(client, session, parent).await? {
-            // If `missing` was created just before that read, `pzxid` already includes the change.
+            // `missing` may have been created just before its parent was read. Comparing this
+            // `pzxid` with a later one would not reveal that, so check the node again.
             let is_still_missing = exists(client, session, missing).await?.is_none();
             return Ok(is_still_missing.then_some(stat.pzxid));
         }

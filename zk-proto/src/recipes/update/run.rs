@@ -23,7 +23,7 @@ impl Update {
     /// Runs the update. An applied outcome has the node's new `Stat`, if there is one.
     ///
     /// Calls `on_not_applied` after a failed write, before any back-off, if no earlier write can
-    /// have been applied either. `AtomicNumber` uses it to mark its batched calls as not applied.
+    /// have been applied either.
     pub(super) async fn run_with_retries<E: From<Error>>(
         &self,
         retries: RetryLoop<'_>,

@@ -1,7 +1,9 @@
-//! Sends an [`Update`]'s write once. After a lost reply, the caller may send another *copy* of it.
+//! Sends the write of an [`Update`] once, such as a `setData` that expects version 3. The result
+//! tells the caller whether to retry.
 //!
-//! With [`Effect::ExactlyOnce`], the transaction also creates a [`marker`] node. If that exists
-//! after a lost reply, the write was applied.
+//! If the reply is lost, the write may or may not have been applied. To find out, an update with
+//! [`Effect::ExactlyOnce`] creates a [`marker`] in the same transaction: an ephemeral node with a
+//! unique name. If the marker exists afterwards, the write was applied.
 
 use bytes::Bytes;
 
@@ -53,8 +55,7 @@ impl CompareAndSet<'_> {
     /// Sends the write. Returns `Unknown` if neither a reply nor a marker shows whether it was
     /// applied.
     ///
-    /// A rejected write may have to back off before this returns. So it calls `on_not_applied`
-    /// first, which lets `AtomicNumber` mark its batched calls as not applied at once.
+    /// If the write is rejected, calls `on_not_applied` at once, before any back-off.
     pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
         let marker = match self.update.effect {
             Effect::AtMostOnce | Effect::AtLeastOnce => None,
@@ -97,7 +98,7 @@ impl CompareAndSet<'_> {
         let kind = match self.update.effect {
             Effect::AtMostOnce => WriteKind::AtMostOnce,
             Effect::AtLeastOnce => WriteKind::Retried,
-            // Each copy of the write has its own marker as a receipt.
+            // "Receipt" is the session's term for a marker.
             Effect::ExactlyOnce => WriteKind::WithReceipt,
         };
         let mut multi = self.update.client.multi().write_kind(kind).op(self.op());

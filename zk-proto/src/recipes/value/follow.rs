@@ -1,7 +1,8 @@
 //! The background task that decodes a value when its node changes.
 //!
-//! The task and the `SharedValue` handles share a `Published`, much as through a watch channel. The
-//! task writes it through a `Publisher`, and the handles wait on its `Observable`.
+//! A `NodeCache` watches the node. The task decodes each new version, stores it in `Published`, and
+//! wakes the `SharedValue` handles. `Publisher` and `Observable` work like the sender and the
+//! receiver of a watch channel.
 
 use std::sync::Arc;
 

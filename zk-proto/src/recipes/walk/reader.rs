@@ -1,7 +1,10 @@
 //! Sends the reads of a [`TreeWalk`](super::TreeWalk), and collects their replies.
 //!
-//! A node can take several [`Read`]s. Their results are gathered in the node's
-//! [`RequestedNode`], until the walk returns the node to the caller.
+//! A node can take several [`Read`]s: for example `getData`, and then `getChildren` if the `Stat`
+//! shows children. A [`RequestedNode`] collects the results until the walk returns the node.
+//!
+//! A program can declare a maximum node size, `small_nodes`. The session then *batches* adjacent
+//! reads into one `multiRead`, which can contain only `getData` and `getChildren`.
 
 use core::{
     future::Future,
@@ -21,9 +24,8 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// The largest `small_nodes` setting at which the walk reads a node's data just for its `Stat`.
-/// `getData` is the only read with a `Stat` that can be batched, and sending this much unwanted
-/// data costs a server about as much as one unbatched read.
+/// Up to this `small_nodes` size, the walk gets a `Stat` from a batched `getData` and discards the
+/// data. Sending this much data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
 /// A node is given up when its reads have failed this often in total with `Error::Lost`. The client
@@ -40,15 +42,14 @@ pub(super) type NodeKey = usize;
 /// Requests in flight, and their nodes.
 pub(super) struct Reader {
     client: Client,
-    /// The walk's share of the session's window, the limit on requests in flight.
+    /// Limits how many of the session's requests in flight may belong to this walk.
     share: WindowShare,
     pub(super) parts: Parts,
     pub(super) max_depth: usize,
     pub(super) timeout: Option<Duration>,
     /// In the order in which they were sent, which is also that of the replies.
     in_flight: VecDeque<(NodeKey, Read, ReplyFuture)>,
-    /// Nodes for which the ACL was not requested yet. ACL requests are sent after a whole run of
-    /// data requests, because only adjacent reads are batched.
+    /// Nodes whose `getACL` is not sent yet. Sent between two `getData`, it would split the batch.
     acls_to_request: Vec<NodeKey>,
     /// Reads that will be resent after `backoff`.
     to_resend: Vec<(NodeKey, Read)>,
@@ -174,7 +175,7 @@ impl Reader {
         self.buffered_bytes + self.data_reads_in_flight * self.node_size_estimate
     }
 
-    /// Returns how many more nodes fit into the walk's share of the session's window.
+    /// Returns how many more nodes can be requested within the limit of `share`.
     pub(super) fn room_for_nodes(&mut self) -> usize {
         let limit = self.share.limit(&self.client, self.in_flight.len());
         let requests_per_node = 1 + usize::from(self.parts.acl);

@@ -1,9 +1,9 @@
 //! Decides the order in which a [`TreeWalk`](super::TreeWalk) returns nodes, and which of them it
 //! reads ahead.
 //!
-//! A queue holds the upcoming nodes in that order. Siblings that were not requested yet share one
-//! item, which lists their paths. Reading ahead turns the paths at the front of the queue into
-//! requested nodes.
+//! A queue holds the upcoming nodes in that order. Suppose that it holds `/a` and `/b`, and the
+//! child list of `/a` arrives. The children `/a/x` and `/a/y` enter the queue between the two, as
+//! one `Unrequested` item. `request_ahead` then turns each into a `Requested` item of its own.
 //!
 //! `Reader` sends the reads, and stores each node's results under a `NodeKey`.
 
@@ -52,7 +52,7 @@ impl Traversal {
         self.queue.clear();
     }
 
-    /// Returns whether the caller has consumed enough nodes for another `request_ahead`.
+    /// Returns whether enough nodes were returned for a *refill*: another call of `request_ahead`.
     pub(super) fn needs_refill(&self) -> bool {
         // A refill rescans all requested nodes, which is too costly to do for each node.
         self.returned_since_refill >= MAX_NODES_AHEAD / 4
@@ -129,7 +129,6 @@ impl Traversal {
                 }
             }
         }
-        // ACL reads come last, because only adjacent data reads can be batched.
         reader.request_acls();
         for item in scanned.into_iter().rev() {
             self.queue.push_front(item);
