@@ -25,7 +25,7 @@ impl LateWriteTracker {
 
     /// Removes the duplicates of a sequential node.
     ///
-    /// A resend has created the node at the path `own_path`. If the lost create arrives late, it
+    /// A resend has created the node at `own_path`. If the lost create arrives late, it
     /// creates a second node with the same unique `prefix` and another number.
     pub(crate) fn remove_late_duplicates(self, client: &Client, session: SessionId, prefix: &str, own_path: &str) {
         self.check_during_stall(client, session, || {
@@ -44,8 +44,8 @@ impl LateWriteTracker {
     }
 }
 
-/// Removes the node if it exists. `run` is called every 2 s, so it can ignore errors. `run_last` is
-/// called when the stall is over, and so has to retry.
+/// Removes the node if it exists. `run` ignores errors, as another check follows in 2 s. No check
+/// follows `run_last`, so it retries.
 #[derive(Clone)]
 struct RemoveIfPresent<R>(R);
 

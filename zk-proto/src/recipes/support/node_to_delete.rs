@@ -34,9 +34,8 @@ pub(crate) enum NodeToDelete {
     /// Recognized by `prefix`, the unique beginning of its name. The create has not been answered,
     /// so the client searches for the node. For example, that of a cancelled acquire.
     ByUniquePrefix { parent: String, prefix: String },
-    /// As `ByUniquePrefix`, but other callers of this client use the same `prefix`, followed by a
-    /// sequence number. Each of them reserves its node, so any unreserved node of this session may
-    /// be deleted. For example, that of a lock with a `node_prefix`.
+    /// As `ByUniquePrefix`, but other callers of this client use the same `prefix`, such as
+    /// `lock-`. They reserve their nodes, so any unreserved match of this session may be deleted.
     ByCommonPrefix { parent: String, prefix: String },
     /// Recognized by the zxid that created it, because a later node may have the same path. Even a
     /// sequential name can return: if the parent is deleted and created again, its numbers restart.
@@ -48,7 +47,7 @@ pub(crate) enum NodeToDelete {
         late_writes: LateWriteTracker,
     },
     /// Recognized by its data, `token`, which no other client writes. Other clients use `path` too.
-    /// For example, a work queue's claim whose create has not been answered.
+    /// For example, a worker's lock on a queue item, while its create has not been answered.
     ByToken { path: String, token: String },
 }
 
@@ -94,9 +93,9 @@ impl NodeToDelete {
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The token has just proved that this is the right node, so delete it at once. A
-                // retry continues as `ByZxid`, which needs the reservation. If another task has
-                // that, the retry compares the token again.
+                // The token has just identified the node, so delete it at once. Remember its zxid
+                // for a retry. That fails if another task has reserved the node, in which case a
+                // retry compares the token again.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }

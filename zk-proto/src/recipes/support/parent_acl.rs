@@ -46,8 +46,8 @@ pub(super) async fn derive_from_child<'a>(
         Ok(false) | Err(Error::Server(ErrorCode::InvalidAcl)) => {}
         Err(error) => return Err(error),
     }
-    // The client can still match an entry such as `world:anyone`. But if `acl` names creators,
-    // widening it would override that choice.
+    // Case 3 turns a read-only `world:anyone`, for example, into an open ACL. Skip it if `acl`
+    // grants `CREATE` to some identity, because the program has then chosen who may create.
     let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: Perms::ALL, ..entry.clone() }).collect();
     if !has_creators && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());

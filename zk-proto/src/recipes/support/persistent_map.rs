@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 
 /// A tree with up to this many changes is never merged into the list.
-const MIN_CHANGES: usize = 256;
+const SMALL_TREE_LEN: usize = 256;
 
 /// A larger tree is merged once it exceeds the list's length divided by this. That spreads the cost
 /// of copying the list over many changes.
@@ -157,7 +157,7 @@ impl<V: Clone> PersistentMap<V> {
     }
 
     fn merge_if_many_changes(&mut self) {
-        if self.changes.size() > MIN_CHANGES.max(self.list.len() / ENTRIES_PER_CHANGE) {
+        if self.changes.size() > SMALL_TREE_LEN.max(self.list.len() / ENTRIES_PER_CHANGE) {
             let mut list = Vec::with_capacity(self.len);
             list.extend(self.iter().map(|(key, value)| (key.clone(), value.clone())));
             self.list = Arc::new(list);

@@ -1,11 +1,10 @@
-//! Schedules the background tasks that undo or prevent a late write.
+//! Schedules the background clean-up after a write whose reply was lost.
 //!
-//! A write *lands late* if a stalled server delivers it after the client has reconnected and found
-//! it not applied. That is possible only if the client has also abandoned a handshake.
+//! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
+//! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
 //!
-//! This file decides when the tasks run. [`late_nodes`](crate::recipes::support::late_nodes)
-//! defines what they do. No caller waits for them, so they allow for the longest stall (40 s by
-//! default).
+//! So a task looks for `/a` periodically. No caller waits for it, so it can allow for a long stall
+//! (40 s by default). [`late_nodes`](crate::recipes::support::late_nodes) supplies the checks.
 
 use core::time::Duration;
 

@@ -1,15 +1,14 @@
-//! Sends a conditional write, such as a `set_data` with a version, and resolves a lost reply.
+//! Sends a conditional write, and finds out whether it was applied if its reply is lost.
 //!
-//! After a lost reply, the client reads the nodes. Unchanged nodes prove nothing if the lost write
-//! may still arrive, which can happen in two cases:
+//! Suppose that a `setData` expects version 3, and the connection breaks. The client reconnects and
+//! still reads version 3. Usually that proves that the write has failed. But it may yet arrive if:
 //!
-//! * A stalled server delivers it [late](super).
+//! * The old server has stalled, and delivers the write when it recovers: it [lands late](super).
 //! * The client could not resume its session, but the server still has it. That happens with
-//!   ClickHouse Keeper, and with local sessions, which a client cannot distinguish from global
-//!   ones.
+//!   ClickHouse Keeper, and with local sessions, which look like global ones to a client.
 //!
-//! The client then resends the write with the same conditions. For example, if both copies expect
-//! version 3, the first to arrive raises the version to 4, and the other fails.
+//! In these cases the client resends the write. Both copies expect version 3, so the first to
+//! arrive raises the version to 4, and the other fails.
 
 use super::LateWriteTracker;
 use crate::{
@@ -96,8 +95,8 @@ where
             outcome => return Ok(outcome),
         }
 
-        // No copy was applied so far. The caller may retry only if none ever will be. Even a
-        // conflict does not ensure that for a reversible write, as its conditions may hold again.
+        // No copy was applied so far, but `Retry` promises that none ever will be. A reversible
+        // write may still succeed: a late `create /a` does if `/a` is deleted in the meantime.
         if resend_effect == ResendEffect::Reversible && can_stalled_server_deliver(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
@@ -115,8 +114,7 @@ fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: 
     !is_same_session || tracker.may_be_late(client)
 }
 
-/// Returns whether the lost copy can land from now on. `may_be_late` stays true even after the
-/// stall, because the copy may have landed just after the check.
+/// Returns whether a stalled server can deliver the lost copy from now on.
 fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

@@ -47,7 +47,7 @@ impl DisconnectCount {
     /// Classifies the error of an attempt, and updates the count.
     pub(crate) fn count_error(&self, error: &Error) -> AttemptError {
         match error {
-            // A first attempt gets no verdict, so its loss always counts. A later `Lost` does not.
+            // The session judges only resends, so count the first loss whatever its cause.
             Error::Lost => {
                 self.0.fetch_max(1, Relaxed);
                 AttemptError::Lost

@@ -17,7 +17,7 @@
 //! and an *abandoned handshake*:
 //!
 //! 1. The client sends `create /a` to server A, which has stalled. The client drops the connection.
-//! 2. The client dials A again and sends a handshake. It gets no answer, and abandons that too.
+//! 2. The client connects to A again and sends a handshake. It gets no answer, and abandons it.
 //! 3. The client resumes its session on server B, and sends `sync` and `exists /a`. `/a` is
 //!    missing.
 //! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
@@ -40,15 +40,11 @@
 //! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
 //! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the outcome may stay unknown |
 //!
-//! A *receipt* is a node that a transaction creates, which shows that it was applied.
-//!
 //! These helpers cover common cases from start to end:
 //!
 //! * [`write_once`] creates a node, and searches for it after a lost reply.
 //! * [`conditional::write`] resends a write with the same expected versions.
-//! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller. For example,
-//!   the lost transaction of an [`update`](crate::recipes::update()) creates a node. The recipe
-//!   creates that node first, so a late copy fails with `NodeExists`. That costs two writes.
+//! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
 //! If the tracker must outlive a dropped future, or must cover the writes of several
@@ -94,6 +90,9 @@ pub(crate) async fn with_late_write_tracker<S: IntoFuture, R: Future>(
 ///
 /// If the write gets no reply, `check` must read the nodes after a `sync`, and return what they
 /// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write may be late.
+///
+/// The caller must then make the late copy harmless. For example, if the lost write creates a node,
+/// the caller can create that node first. The late copy then fails with `NodeExists`.
 ///
 /// # Errors
 ///
@@ -179,9 +178,9 @@ impl LateWriteTracker {
         Self(client.write_mark())
     }
 
-    /// Returns whether a lost write, whose retry has failed, was certainly not applied.
+    /// Returns whether a lost write, whose resend has failed, was certainly not applied.
     ///
-    /// After a stall, the write may still land, or may have landed and made the retry fail. Then
+    /// After a stall, the write may still land, or may have landed and made the resend fail. Then
     /// `is_ruled_out` decides. It has to read the nodes, and show two things: the write was not
     /// applied so far, and the server would reject a late copy.
     pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> bool

@@ -1,10 +1,10 @@
-//! Resends a lost write that can succeed only once.
+//! Resends a write whose reply was lost, if that write can succeed only once.
 //!
-//! A stalled server may still deliver a write whose reply was lost: the write lands late.
+//! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
+//! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
 //!
-//! If both copies of a write create the same node, or delete the same node, the copy that arrives
-//! second fails. So a successful resend makes the late copy harmless, and the caller need not wait.
-//! [`conditional`](super::conditional) does the same for writes with expected versions.
+//! The client need not wait for that. It resends the create, and whichever copy arrives second
+//! fails with `NodeExists`. Likewise, the second copy of a delete fails with `NoNode`.
 
 use super::{LateWriteTracker, Verdict};
 use crate::{

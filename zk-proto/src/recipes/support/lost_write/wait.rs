@@ -1,12 +1,10 @@
-//! Waits until a stalled server can no longer deliver a write.
+//! Waits until a stalled server can no longer deliver a write whose reply was lost.
 //!
-//! A write that is delivered after the client has reconnected *lands late*. If the write can
-//! succeed only once, such as a versioned `setData`, the client resends it, and the late copy
-//! fails.
+//! Suppose that the client sends `delete /a` to a stalled server, reconnects to another, and finds
+//! that `/a` still exists. The first server may yet deliver the delete: the write *lands late*.
 //!
-//! Otherwise the client has to wait. Suppose that it resent a lost `delete /a` at once. Another
-//! client could then create `/a` again, and the late copy would delete that node. So the client
-//! leaves its own `/a` in place until the wait is over: the late copy can hit only that one.
+//! Resending at once is unsafe. Another client could create a new `/a`, and the late delete would
+//! remove that node. So the client leaves its own `/a` in place, and waits before it resends.
 //!
 //! The wait ends [`late_write_wait`](crate::Config::late_write_wait) after the connection was lost.
 
@@ -24,9 +22,10 @@ impl LateWriteTracker {
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
-        // `self.0` marks when the write began. Earlier disconnects cannot have affected it.
+        // `self.0` marks when the write began. Only a stall since then can have delayed it.
         let Some(stall) = client.stall_since(self.0) else { return false };
-        // Wait until `usual_end`, not the safer `latest_end`: waiting may block other clients.
+        // The client can only estimate when a stall ends. Take the earlier of its two estimates,
+        // because other clients may be waiting too, for example for a lock's node to be deleted.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;

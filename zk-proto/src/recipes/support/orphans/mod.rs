@@ -1,19 +1,17 @@
-//! Recognizes *orphans*: nodes that a recipe has released, and a restored backup has brought back.
+//! Recognizes *orphans*: nodes that a recipe has deleted, and a restored backup has brought back.
 //!
-//! The sessions in a backup are alive again after the restore. A lock that was released since is
-//! then held again, by a node that no guard owns. A client is not notified of a restore, and a
-//! single server does not even begin a new epoch. So the client finds and deletes orphans after
-//! each reconnect, if recipes have released nodes in this session.
+//! Suppose that a backup is taken while this client holds `/lock`. The client releases the lock,
+//! and an operator then restores the backup. The lock's node is back and its session is alive, but
+//! no guard will delete it. Clients are not told of a restore, and a single server does not even
+//! begin a new epoch. So once recipes have released nodes, each reconnect starts a search.
 //!
-//! The program's own nodes must stay. If this client has resumed another process's session, so must
-//! that process's nodes. So the client keeps an in-memory record, the [`NodeLedger`], from which it
-//! recognizes a recipe's node in one of three ways:
+//! The search must spare the program's own nodes, and those of a process whose session this client
+//! has resumed. So recipes mark their nodes. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends
+//! with a *tag*: a hash of `/lock` under this client's secret key. That takes no memory per
+//! released node. A work queue puts such a GUID in the node's data instead.
 //!
-//! 1. By its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of
-//!    `/lock` under this client's secret key. This takes no memory per released node.
-//! 2. By its data. A work queue's *claim*, the node that reserves an item, stores such a GUID.
-//! 3. If it has no GUID: by its path or path prefix (a [`Place`]), and the range of `czxid`s that
-//!    the ledger has recorded for that place.
+//! For nodes without a GUID, the client remembers the path or prefix, and a range of `czxid`s. It
+//! keeps those and the key in its [`NodeLedger`].
 
 mod search;
 
@@ -51,7 +49,7 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
 /// name or data. Returns `None` if it has no tag.
 pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
-    // A guard registers before its create, when the sequence number is still unknown.
+    // Leave out the sequence number: a guard registers before its create, and does not know it yet.
     let tagged_name = client.with_ledger(|ledger| {
         enable_orphan_search(ledger);
         truncate_after_tag(ledger, &path, name)
@@ -59,7 +57,8 @@ pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<
     Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_name)))
 }
 
-/// Records that a recipe has created nodes at `path`, with zxids in the range `created`.
+/// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` says
+/// whether `path` is their full path, their prefix or their parent.
 pub(crate) fn record_created_nodes(
     client: &Client,
     session: SessionId,

@@ -1,7 +1,11 @@
 //! Deletes [orphans](super): released nodes that a restore from a backup has brought back.
 //!
-//! The client's *ledger* records where recipes have created nodes, and which ones a guard still
-//! owns. A *tag* is a hash in a node's name or data that marks it as made by this client's recipes.
+//! For example, a released lock's node reappears, and blocks all other contenders. So after a
+//! reconnect, this task lists the session's nodes. It deletes those that a recipe has created and
+//! no guard owns.
+//!
+//! Most recipe nodes have a *tag* in their name or data: a hash under this client's secret key. The
+//! client's in-memory *ledger* has that key, the names that guards own, and the untagged paths.
 
 use std::{ops::RangeInclusive, pin::Pin};
 
@@ -51,8 +55,8 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // `Below` means that all released nodes were tagged, and have few enough parents to list. That
-    // finds every orphan, except a work queue's claims, whose tags are in their data.
+    // `Below` gives the parents of all released nodes, if they are few and each node had a tag.
+    // Listing their children is enough, unless the tags are in the data, as with a work queue.
     if let Released::Below(parents) = client.with_ledger(|ledger| ledger.released.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -96,7 +100,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
     if is_tagged_and_unowned(client, &path, path::name(&path)) {
         return Ok(Some(NodeToDelete::AtPath { path }));
     }
-    // The node is a work queue's claim, whose tag is in its data.
+    // A work queue puts the tag in the data.
     if has_claims(client, path::parent(&path).unwrap_or("/")) {
         let (data, _) = client.get_data(&path).in_session(session).retry_throttled().await?;
         let token = String::from_utf8_lossy(&data).into_owned();
@@ -121,7 +125,8 @@ fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> boo
     })
 }
 
-/// Returns whether the client has created claims of a work queue below `parent`.
+/// Returns whether the client has created claims below `parent`. A claim is the ephemeral node with
+/// which a worker locks an item of a work queue.
 fn has_claims(client: &Client, parent: &str) -> bool {
     let place = Place::ClaimsBelow(parent.to_owned());
     client.with_ledger(|ledger| ledger.places.contains_key(&place))

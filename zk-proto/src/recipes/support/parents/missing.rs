@@ -1,4 +1,7 @@
 //! Creates the missing nodes of a path, and chooses the mode and ACL of each.
+//!
+//! For `/a/b/c`, the client tries that node first. After `NoNode` it tries `/a/b`, and so on
+//! upwards until a create succeeds. Then it works its way back down.
 
 use std::borrow::Cow;
 

@@ -1,10 +1,6 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
-//! The `ensure_*` functions differ only in what they pass to [`create_missing`]:
-//!
-//! * [`AclSource`]: whether the ACL belongs to a single call or to a recipe.
-//! * The modes, from the last node upwards. `&[]` makes all nodes persistent.
-//! * [`Role`]: whether the ACL is meant for the last node, or for a child of it.
+//! The `ensure_*` functions all call [`create_missing`], and differ in the nodes' modes and ACLs.
 //!
 //! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
 //! `ensure_container` creates that node as a container, and `/locks` by default as persistent.

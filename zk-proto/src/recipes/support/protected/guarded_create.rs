@@ -1,10 +1,11 @@
-//! Sends the create of an [`OwnNode`], and records what that guard must delete when it is dropped.
+//! Creates the ephemeral node of an [`OwnNode`], a guard that deletes its node when dropped.
 //!
-//! If the reply to a create is lost, a stalled server may still apply that create after the client
-//! has resent it. The guard also has to delete the node of such a *late create*.
+//! The guard exists before the create is sent, because the caller may cancel at any time. At first
+//! it may know only a prefix such as `/lock/_c_<GUID>-lock-`, and would have to search for its
+//! node. These methods update its `to_delete` field once the outcome of the create is known.
 //!
-//! The guard starts out assuming the worst: `to_delete` says how to search for its node, and
-//! `late_create` tracks whether a server has stalled since. These methods narrow or clear both.
+//! If a reply is lost, a stalled server may deliver that create after the client has resent it. The
+//! guard must clean up after such a *late create* too, until `late_create` is cleared.
 
 use super::OwnNode;
 use crate::{
@@ -53,14 +54,13 @@ impl OwnNode {
 
     /// Called when the node exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // Even with one attempt, the node may have come from `find`, after a lost reply. If other
-        // callers use the same name prefix, it may be theirs, while this create has yet to arrive.
+        // Suppose that the only attempt lost its reply, and `find` returned a node. With a common
+        // prefix such as `lock-`, another caller may have created it. This create may yet arrive.
         let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         if attempts == 1 && !may_be_other_callers_node {
             // The only copy of the create has arrived.
             self.late_create = None;
         } else if let Some(tracker) = self.late_create() {
-            // `tracker` is a copy from the field. It clears the field if no server has stalled.
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
@@ -68,9 +68,7 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` must pass its argument, the number of such disconnects so far, to the session. The
-    /// session judges whether the write may have caused the next one. [`DisconnectCount`] counts
-    /// those, and reports `LostTooOften` at its limit.
+    /// `send` gets the number of such disconnects so far, and must attach it to its request.
     ///
     /// # Errors
     ///
@@ -107,8 +105,10 @@ impl OwnNode {
     }
 
     /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
-    /// because sequence numbers restart if the parent is recreated. `reservation` marks the node as
-    /// in use, so that the search of this prefix for [orphans] (nodes without a guard) skips it.
+    /// because sequence numbers restart if the parent is recreated.
+    ///
+    /// Also registers the prefix with [orphans], which deletes released nodes that a restored
+    /// backup brings back. `reservation` keeps it from deleting this node while the guard lives.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         orphans::record_created_nodes(
