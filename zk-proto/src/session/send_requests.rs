@@ -22,8 +22,9 @@ use crate::{
 
 /// The maximum size of a write batch while the client holds a guard, such as a lock.
 ///
-/// A reply proves only that the session was alive when its batch was built. A large batch can wait
-/// in a full socket for seconds, which makes that proof stale and delays the next heartbeat.
+/// A guard stays valid only while replies prove that the session is alive. Each reply proves that
+/// for the time at which its batch was built. A large batch can wait in a full socket for seconds,
+/// which makes the proof stale and delays the next heartbeat.
 const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
 
 impl<T, W: Clone> Session<T, W> {
@@ -44,8 +45,8 @@ impl<T, W: Clone> Session<T, W> {
             let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
             let Self { send_queue, auths: credentials, bundling, .. } = self;
             let batch_limits = BatchLimits {
-                // The limit is for the whole batch, as is the setting `helping_bytes`. `room`
-                // counts only new bytes, so add those that `transmit` already has.
+                // `helping_bytes` is the configured size limit for a whole batch. `room` counts
+                // only new bytes, so add those that `transmit` already has.
                 limit_bytes: limits.helping_bytes.min(room.bytes.saturating_add(transmit.remaining())),
                 // A read weighs more than a write, because its reply can be large.
                 limit_weight: room.weight,
@@ -120,9 +121,11 @@ pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut 
     }
 }
 
-/// Gives the last request, which has overtaken older ones in the send queue, the id of the one
-/// before it. So `in_flight` stays sorted for the binary search in `Ready::position`, which ignores
-/// prioritized requests. This id is internal, and is not the xid.
+/// Keeps `in_flight` sorted by request id (not the xid), for the binary search in
+/// `Ready::position`.
+///
+/// A prioritized request overtakes older ones, so the ids could be 4, 9, 5. This makes them 4, 4,
+/// 5. The duplicate does no harm, because the search ignores prioritized requests.
 #[cold]
 fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let mut newest = in_flight.iter_mut().rev();

@@ -62,8 +62,9 @@ impl<T, W: Clone> Session<T, W> {
             self.fail_oldest_as_too_large(request_count, len);
         }
 
-        // Bundling relies on the result sizes that callers promise (`submit_small`), and stops
-        // trusting a promise that was broken. At least one result is as large as the average.
+        // With `submit_small`, a caller promises a maximum result size, so that its read can be
+        // bundled. Check whether this reply breaks that promise. The size of each result is
+        // unknown, but at least one is as large as the average.
         let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / request_count;
         self.check_promised_size(op, promised_size, average_size);
         self.handle_reply_without_body(&header, len)?;

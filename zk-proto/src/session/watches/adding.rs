@@ -15,9 +15,6 @@
 //! read. It may also have replaced the path's persistent watch, which then cannot carry one either.
 //!
 //! One-shot watches are carried on every version. The client recognizes 3.9 only by its events.
-//!
-//! A watch is `Pending` until the reply, and then `Confirmed`. If its caller drops it before the
-//! reply, it is `Abandoned`, but the server still sets it.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -49,7 +46,8 @@ impl<W: Clone> Registry<W> {
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // Even an abandoned watch can be a carrier, but only if it is persistent.
+            // `Abandoned` means that the caller has dropped the watch before the reply. The server
+            // still sets it, so a persistent one can still be a carrier.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
                 kinds.insert(watch.requested_kind());
             }

@@ -1,21 +1,21 @@
-//! Keeps `NodeChildrenChanged` events coming for a persistent watch that shares its path with a
-//! recursive one.
+//! Supplies the `NodeChildrenChanged` events that a persistent watch would lose before 3.9.
 //!
-//! Before 3.9, a server keeps one mode for each path, and a recursive watch replaces a persistent
-//! one (ZOOKEEPER-4466). The session then *derives* a `NodeChildrenChanged` for `/a` from the
-//! creation or deletion of `/a/b`. But it gets those events only if it may read `/a/b`, whereas the
-//! persistent watch needed only the permission to read `/a`.
+//! Suppose that `/a` has a persistent and a recursive watch. Such a server keeps only the recursive
+//! one (ZOOKEEPER-4466), which gets no `NodeChildrenChanged`. So the session *derives* that event
+//! for `/a` from the creation or deletion of `/a/b`. But if the session may not read `/a/b`, the
+//! recursive watch reports neither.
 //!
-//! So a [`ChildTracker`] keeps a one-shot child watch on the parent. When that watch fires, it:
+//! To notice those changes too, a [`ChildTracker`] keeps a one-shot child watch on `/a`. Each time
+//! that watch fires, the tracker:
 //!
-//! * sends an `exists` for the parent;
-//! * compares the `cversion` in the reply, which counts the changes of the child list, with the
-//!   number of changes that it has reported, and emits an event if one was missed;
-//! * sets the child watch again, with a `setWatches` that carries the `pzxid` of the reply. If the
-//!   list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
+//! 1. sends `exists /a`;
+//! 2. checks the `cversion`. If it has risen by 3 but only 2 changes were reported, one was missed,
+//!    and the tracker emits an event;
+//! 3. sets the child watch again, by a `setWatches` with the `pzxid` of the reply. If the child
+//!    list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
 //!
-//! None of this is needed if the server keeps several modes per path. But the session recognizes a
-//! 3.9 server only by its first event with a zxid, so it may have started trackers by then.
+//! A 3.9 server keeps both watches. But the session recognizes 3.9 only by the first event with a
+//! zxid, so it may have started trackers by then.
 
 use alloc::sync::Arc;
 
@@ -89,8 +89,8 @@ impl ChildTracker {
 }
 
 impl<W: Clone> Registry<W> {
-    /// Tracks the child list of a path, if a persistent watch needs that. The watches got events
-    /// for all changes up to `baseline`.
+    /// Starts a tracker if a recursive watch may have replaced a persistent one on `path`. All
+    /// changes up to `baseline` have been reported.
     pub(super) fn track_children_if_replaced(&mut self, path: PathKey, baseline: Zxid) {
         let is_replaced = !self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Recursive);
         let is_active_persistent =

@@ -1,17 +1,16 @@
 //! Records a watch as set when its request has succeeded.
 //!
-//! Before 3.9, a server keeps only the last watch mode that was set on a path (ZOOKEEPER-4466). If
-//! `/a` has a persistent or recursive watch, a one-shot watch on `/a` would replace it. So a read
-//! omits its watch flag, on every server version, and the client fires the one-shot watch from the
-//! other watch's events. The one-shot watch is *carried*, and the other is its *carrier*. A
-//! recursive watch can also carry a persistent one, whose request then asks for the recursive mode.
+//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). If `/a` has
+//! a persistent or recursive watch, a `getData /a` with a watch would replace it. So the session
+//! omits the watch flag, on every server version, and fires the one-shot watch from the existing
+//! watch's events. The one-shot watch is *carried*, and the existing one is its *carrier*.
 //!
-//! In two cases, a reply leaves the server without a one-shot watch that a caller needs:
+//! In two cases, the session must set a one-shot watch after the reply:
 //!
-//! * A read has omitted its watch flag, but the carrier is gone by the time of the reply.
-//! * Before 3.9, a new recursive watch replaces both the data and the child watch. It gets no child
-//!   events, so it cannot carry the child watch, which must be set again. That does not harm the
-//!   recursive watch: its events come from the server's separate table of data watches.
+//! * The `getData /a` has omitted its watch flag, but the carrier is gone by the time of the reply.
+//! * Before 3.9, a new recursive watch on `/a` has replaced a child watch. A recursive watch gets
+//!   no child events, so it cannot be the carrier. Setting the child watch again does not replace
+//!   it, because the server keeps child watches in a separate table.
 
 use alloc::sync::Arc;
 
@@ -50,7 +49,7 @@ impl<W: Clone> Registry<W> {
         } else if has_watcher && !self.has_carrier(path, kind) {
             // The carrier is gone, so the watch must be set after all.
             self.change(id, path, |watch| watch.carried = false);
-            Some(self.plan_to_set(path, kind))
+            Some(self.mark_as_set(path, kind))
         } else {
             // The watch is still carried, or no longer wanted.
             None
@@ -63,8 +62,10 @@ impl<W: Clone> Registry<W> {
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Confirms the watch unless it is abandoned. Returns the kind that the server has set, which
-    /// is `kind`, except that it is recursive for a persistent watch with a recursive carrier.
+    /// Confirms the watch unless it is abandoned. Returns the kind that the server has set.
+    ///
+    /// That is `kind`, with one exception. A carried persistent watch was requested as recursive,
+    /// so as not to replace its recursive carrier.
     fn mark_answered(&mut self, id: WatchId, path: PathKey, kind: WatchKind) -> WatchKind {
         let mut kind_on_server = kind;
         self.change(id, path, |watch| {
@@ -100,7 +101,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Records a missing watch as set, ahead of the request that sets it.
-    fn plan_to_set(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
+    fn mark_as_set(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
         self.paths.get_mut(path).on_server.insert(List::of(kind));
         (Arc::from(self.paths.text(path)), kind)
     }
@@ -119,7 +120,7 @@ impl<W: Clone> Registry<W> {
         });
         let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
         let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_confirmed_child);
-        lacks_child_watch.then(|| self.plan_to_set(path, WatchKind::Child))
+        lacks_child_watch.then(|| self.mark_as_set(path, WatchKind::Child))
     }
 
     /// Returns whether the server has, or is about to set, a watch that can carry one of `kind`.

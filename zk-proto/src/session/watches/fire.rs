@@ -40,14 +40,14 @@ impl<W: Clone> Registry<W> {
     /// drops the one-shot ones. Returns the server-side watches that are now unused and have to be
     /// removed: at most one on the event's path, and one on its parent.
     ///
-    /// `may_be_replayed` says that a `setWatches` may have triggered the event, for a past change.
-    /// The server sends such an event without consuming a one-shot watch.
+    /// A *catch-up* event is one that a `setWatches` triggers for a past change. Unlike other
+    /// events, it does not use up a one-shot watch on the server.
     pub(super) fn fire(
         &mut self,
         kind: WatchedEventKind,
         server_path: &Text,
         zxid: Option<Zxid>,
-        may_be_replayed: bool,
+        may_be_catch_up: bool,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
@@ -56,7 +56,7 @@ impl<W: Clone> Registry<W> {
         self.events_have_zxid |= zxid.is_some();
 
         let event = ServerEvent { kind, path: server_path, zxid };
-        let removal = self.notify_own_path(event, may_be_replayed, &mut notify);
+        let removal = self.notify_own_path(event, may_be_catch_up, &mut notify);
         // Recursive watches never get `NodeChildrenChanged`, though another watch may cause one.
         if self.recursive.count > 0 && kind != WatchedEventKind::NodeChildrenChanged {
             self.notify_recursive_watches(event, &mut notify);
@@ -73,18 +73,18 @@ impl<W: Clone> Registry<W> {
     fn notify_own_path(
         &mut self,
         event: ServerEvent<'_>,
-        may_be_replayed: bool,
+        may_be_catch_up: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        // Set if the previous event led to step 3.
+        // The path for which the session derived a `NodeChildrenChanged` from the previous event.
         let just_derived = self.derived_event_path.take();
         let key = self.paths.find(event.path)?;
-        if !may_be_replayed {
+        if !may_be_catch_up {
             // `on_server` mirrors which of the server's watch lists (data, child, …) have the path.
             self.paths.get_mut(key).on_server.remove_all(fired_lists(event.kind));
         }
         // If the path also has a one-shot child watch, the server does send `NodeChildrenChanged`.
-        // That duplicates what step 3 has just derived, so `track_event` suppresses it.
+        // That duplicates the derived event, so `track_event` suppresses it.
         let for_persistent = self.track_event(event.kind, key, event.zxid, just_derived == Some(key));
         let gets_event = |watch: &Watch<W>| {
             let is_duplicate = watch.kind == WatchKind::Persistent && for_persistent == ForPersistent::Suppress;

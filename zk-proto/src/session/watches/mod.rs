@@ -87,7 +87,7 @@ pub(super) struct Registry<W> {
     /// Whether the server is known to keep both one-shot and persistent watches on one path (since
     /// 3.9, and ClickHouse Keeper). On older servers, one replaces the other.
     server_keeps_all_modes: bool,
-    /// Whether this link's server sends transaction ids in events (since 3.9).
+    /// Whether the current server sends zxids in events (since 3.9).
     events_have_zxid: bool,
     /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
     /// since.
@@ -249,12 +249,12 @@ impl<W: Clone> Registry<W> {
         self.derived_event_path = None;
     }
 
-    /// Returns the watches of a path, skipping those that differ from another only in their handle.
+    /// Returns one watch of the path for each combination of `kind`, `stage` and `carried` in use.
     fn distinct_watches(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }
 
-    /// Changes a watch. Equal watches on a path form a group, so this may regroup those of `path`.
+    /// Applies `change` to the watch `id`, which must be on `path`.
     fn change(&mut self, id: WatchId, path: PathKey, change: impl FnOnce(&mut Watch<W>)) {
         self.slots.change(id, &mut self.paths.get_mut(path).watches, change);
     }

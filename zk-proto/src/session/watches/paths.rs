@@ -38,7 +38,7 @@ pub(super) struct PathRecord {
     /// The server's watch lists that should have this path.
     pub(super) on_server: ListSet,
     /// The lists that may still have a watch, because the server has throttled its removal. No
-    /// watcher can rely on these.
+    /// caller can rely on these.
     pub(super) removal_throttled: ListSet,
     /// False while the record is on the free list.
     is_taken: bool,

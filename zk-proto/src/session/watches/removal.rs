@@ -1,4 +1,4 @@
-//! Tells the server to remove a watch once no watcher uses it. An overloaded server may *throttle*
+//! Tells the server to remove a watch once no caller uses it. An overloaded server may *throttle*
 //! (refuse) that request, so the session retries it.
 //!
 //! A server has a [`List`] of watched paths for each type of watch: data, child, persistent and
@@ -107,7 +107,7 @@ impl<W: Clone> Registry<W> {
 
     /// Records that the server may still watch the path, because it has throttled a removal.
     /// Returns the removals to send now. A watch that is in use again is removed later, when its
-    /// watchers have left.
+    /// callers have dropped it.
     fn release_after_throttling(&mut self, server_path: &str, lists: ListSet) -> Vec<Removal> {
         // The first removal may have made the registry forget the path, so add it again. If the
         // registry is full, the unused watch stays on the server.
@@ -121,16 +121,16 @@ impl<W: Clone> Registry<W> {
     }
 }
 
-/// The throttled removals of a link.
+/// The throttled removals of a connection.
 ///
-/// Such a request cannot be resent unchanged: the path may have new watchers by then, and they
-/// would lose their watch. So the registry decides anew what no watcher uses.
+/// Such a request cannot be resent unchanged: callers may watch the path again by then, and they
+/// would lose their watch. So the registry decides anew what no caller uses.
 #[derive(Debug)]
 pub(in crate::session) struct ThrottledRemovals {
     /// When to retry the next path: one per `THROTTLE_BACKOFF`, to spare the busy server.
     pub(in crate::session) due: Instant,
     /// The watches to remove from each path. Has at most `Limits::watches` paths. Any further
-    /// unused watches stay on the server, at worst until the link ends.
+    /// unused watches stay on the server, at worst until the connection ends.
     by_path: BTreeMap<Arc<str>, ListSet>,
 }
 
@@ -145,7 +145,7 @@ impl<T, W: Clone> Session<T, W> {
 
     #[inline(never)]
     fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
-        // A server drops all watches of a lost link by itself.
+        // A server drops all watches of a lost connection by itself.
         let Phase::Ready(ready) = &self.phase else { return };
         // `unsupported` is incomplete while the session still asks for the server's features. That
         // does no harm, because no watch is set before the answer.

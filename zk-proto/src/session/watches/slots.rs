@@ -1,11 +1,8 @@
 //! Stores a session's watches, and finds those that receive an event.
 //!
-//! A watch has a `kind` and a `stage` (whether the server has confirmed it). It is `carried` if it
-//! gets its events through a persistent watch on the same path.
-//!
-//! There may be a hundred thousand watches, many on one path. To avoid visiting them all, a path's
-//! watches are split into *groups* that agree in those three fields. A query checks only the first
-//! watch of each group, its *head*.
+//! Suppose that `/a` has 10,000 child watches and one data watch. A `NodeDataChanged` should not
+//! have to visit them all. So a path's watches are split into *groups* of the same kind and state
+//! (`Watch::group`). A search checks only the first watch of each group, its *head*.
 //!
 //! To save memory, the watches live in one `Vec`, and link to each other by index. A group is a
 //! doubly linked list. Its head has no predecessor, so it uses that field for the next group:
@@ -158,8 +155,8 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Updates the `carried` flag of a path's watches in `Stage::Confirmed`. A kind for which
-    /// `is_carried` returns `None` stays as it is.
+    /// Updates which confirmed watches are `carried`: they get their events through a persistent
+    /// watch on the same path. A kind for which `is_carried` returns `None` stays as it is.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
         let is_outdated = |head: &Watch<W>| {
             head.stage == Stage::Confirmed && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)

@@ -21,8 +21,8 @@ fn add_confirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
 fn fire(registry: &mut Registry<()>, kind: WatchedEventKind) -> usize {
     let mut count = 0;
     let zxid = None;
-    let may_be_replayed = false;
-    registry.fire(kind, &Text::from("/a"), zxid, may_be_replayed, |(), _| count += 1);
+    let may_be_catch_up = false;
+    registry.fire(kind, &Text::from("/a"), zxid, may_be_catch_up, |(), _| count += 1);
     count
 }
 

@@ -1,14 +1,12 @@
-//! Keeps the server's watches in line with the session's own list of watches, the [`Registry`].
+//! Passes watch events and replies to the [`Registry`], the session's own list of watches, and
+//! sends the requests that it asks for.
 //!
-//! This file passes watch events and replies to the registry. If the server lacks a watch, the
-//! session sends `setWatches` with a zxid, and the server reports a change since that zxid at once.
-//! There are three occasions:
+//! For example, a caller drops its watch on `/a` while the `getData` is in flight. The server still
+//! sets the watch, so after the reply the session sends `removeWatches`.
 //!
-//! * `Internal::SetWatches`: after a reconnect, the [replay](super::replay) restores all watches.
-//! * `Internal::SetWatch`: a single one-shot watch is missing. Before 3.9, watches of different
-//!   modes on one path replace each other; see [`confirm`](super::confirm).
-//! * `Internal::TrackerWatch`: a [child tracker](super::child_tracking) renews its child watch. If
-//!   a recursive watch replaces a persistent one, child events stop, so a tracker supplies them.
+//! The server can also lack a watch. Before 3.9, a new recursive watch on `/a` replaces a child
+//! watch on `/a`; see [`confirm`](super::confirm). The session then sets the child watch again, by
+//! a `setWatches` with a zxid. The server reports a change since that zxid at once.
 
 use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
@@ -40,17 +38,17 @@ impl<T, W: Clone> Session<T, W> {
         };
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // An event normally uses up the server's one-shot watch, and the registry records that. But
-        // `setWatches` reports a past change without using up a watch that is already set. Such an
-        // event has no zxid, and precedes the reply. The replay needs no such care, because a new
-        // connection starts without watches.
-        let may_be_past_change =
+        // An event normally uses up the server's one-shot watch, and the registry records that. The
+        // exception is a *catch-up* event, with which `setWatches` reports a past change. It has no
+        // zxid, and precedes the reply. The `setWatches` after a reconnect needs no such care,
+        // because a new connection starts without watches.
+        let may_be_catch_up =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
             self.stats.watch_events += 1;
             self.events.push_back(Event::Watch { watch, event });
         };
-        let unused_watches = self.watches.get_or_create().fire(kind, &path, zxid, may_be_past_change, emit_event);
+        let unused_watches = self.watches.get_or_create().fire(kind, &path, zxid, may_be_catch_up, emit_event);
         for unused in unused_watches {
             self.remove_from_server(unused);
         }
@@ -73,9 +71,7 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
-        // `unused`: the caller has dropped its watch meanwhile, so the server's is not needed.
-        // `missing`: a new recursive watch has replaced a child watch. Or this read set no watch,
-        // to share a persistent watch's events instead, and that watch has since been removed.
+        // `unused` is a watch that the server has but no caller needs. `missing` is the reverse.
         let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
@@ -91,8 +87,12 @@ impl<T, W: Clone> Session<T, W> {
         self.check_child_trackers();
     }
 
-    /// Queues an `exists` for each child tracker that the last event or reply has started or
-    /// triggered. The `cversion` reveals missed changes. A closing session discards these checks.
+    /// Queues an `exists` for each child tracker that needs one, unless the session is closing.
+    ///
+    /// Before 3.9, a recursive watch replaces a persistent one, whose child events then stop. A
+    /// [child tracker](super::child_tracking) supplies them with a one-shot child watch. The
+    /// `cversion` from the `exists` shows whether it has missed a change while that watch was not
+    /// set.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {

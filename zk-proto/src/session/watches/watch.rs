@@ -11,7 +11,7 @@ pub(super) struct Watch<W> {
     pub(super) path: PathKey,
     pub(super) next: u32,
     pub(super) prev_or_next_group: u32,
-    /// The length of the chroot, which the watch's owner does not see.
+    /// The length of the chroot, which the caller does not see.
     pub(super) root_len: u32,
     pub(super) kind: WatchKind,
     /// Whether this watch gets its events through a persistent or recursive watch of the same path,
@@ -25,7 +25,7 @@ pub(super) struct Watch<W> {
 pub(super) enum Stage {
     /// The request that sets it was not answered yet.
     Pending,
-    /// As `Pending`, but its owner has given it up.
+    /// As `Pending`, but its caller has given it up.
     Abandoned,
     Confirmed,
 }
@@ -65,8 +65,8 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this is a one-shot watch whose unanswered read has no watch flag. Once it is
-    /// confirmed, a replay can set it without a carrier.
+    /// Returns whether this is a one-shot watch whose unanswered read has no watch flag. A
+    /// confirmed watch does not count, because `setWatches` can set it without a carrier.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }

@@ -1,4 +1,4 @@
-//! Takes back requests and watches that their callers no longer want.
+//! Withdraws requests and watches that their callers no longer want.
 
 use crate::{
     code::OpCode,
@@ -87,7 +87,7 @@ impl<T, W: Clone> Session<T, W> {
             let has_timeout = core::mem::take(&mut entry.has_timeout);
             let sent = entry.sent.is_some();
             let removed = Removed { op: entry.op, tag: entry.orphan(), watch: None, has_timeout, sent };
-            // Unlike `cancel`, this defers the watch's removal until the reply.
+            // The server will still set the watch, so `give_up` keeps its record until the reply.
             self.watches.get_or_create().give_up(watch);
             return Some(removed);
         }

@@ -1,27 +1,17 @@
-//! Restores the session's watches after a reconnect.
+//! Replays the session's watches after a reconnect.
 //!
 //! A server forgets the watches of a closed connection. So the session sends them to the next
-//! server in `setWatches` frames, which is called the *replay*. Each frame names the last
-//! transaction whose events were all delivered (`since`). If a node has changed since then, the
-//! server fires its one-shot watches at once. It does not do that for persistent watches.
+//! server in `setWatches` frames: the *replay*. Each frame has a zxid, `since`, up to which all
+//! events were delivered. If a node has changed after that, the server fires its one-shot watches
+//! at once, but not its persistent ones.
 //!
-//! Suppose `/a` has a one-shot watch and a persistent watch. Before 3.9, a server keeps only the
-//! watch mode that was set last on a path. So the replay sets the one-shot watch first, to learn of
-//! a missed change. It sets the persistent watch last, whose events then serve both. Such a path,
-//! with a persistent or recursive watch and another kind, is called *shared*.
-//!
-//! A busy server may *throttle* (refuse) a frame. The session resends that frame after later ones,
-//! which can do harm if the two watches of `/a` are in different frames:
-//!
-//! * A late one-shot watch replaces the persistent watch.
-//! * A late persistent watch leaves a gap. A read that watches `/a` meanwhile omits its watch flag,
-//!   so as not to replace the persistent watch. Its own watch can thus miss a change too.
-//!
-//! So after the resend, the session replays the shared paths once more. That restores the order,
-//! and fires the one-shot watches for missed changes.
+//! Order matters on a *shared* path, which has a persistent or recursive watch and another kind.
+//! Suppose that `/a` has a data watch and a persistent watch. The data watch goes first, to learn
+//! of a missed change. The persistent watch goes last, because a server before 3.9 keeps only the
+//! last watch mode set on a path. Its events then serve both watches.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
-//! * [`retry`] handles a throttled or unanswered frame.
+//! * [`retry`] handles a frame that a busy server has throttled (refused), or not answered.
 //! * [`queued_requests`] keeps requests queued earlier from replacing a persistent watch.
 
 pub(super) mod frame;
@@ -49,7 +39,7 @@ pub(in crate::session) struct ReplayFrame {
     pub(in crate::session) frame: Box<[Bytes]>,
 }
 
-/// The watches that still have to be set again.
+/// The watches that still have to be replayed.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Replay {
     /// Throttled frames whose back-off is over.
@@ -65,7 +55,16 @@ impl Replay {
         Self { to_resend: VecDeque::new(), all_paths: Some(ReplayCursor::default()), shared_paths: None }
     }
 
-    /// Queues frames for a resend, followed by the shared paths if the replay is now out of order.
+    /// Queues throttled frames for a resend.
+    ///
+    /// They reach the server after later frames, which can do harm on a shared path `/a`:
+    ///
+    /// * If the one-shot watch arrives late, it replaces the persistent watch.
+    /// * If the persistent watch arrives late, a `getData /a` may come before it. That read omits
+    ///   its watch flag and relies on the persistent watch's events, so it can miss a change.
+    ///
+    /// So the shared paths are replayed once more. That corrects the order, and fires the one-shot
+    /// watches for missed changes.
     pub(in crate::session) fn add_throttled(&mut self, mut throttled: Throttled) {
         let is_replay_out_of_order = throttled.has_replay_frame();
         if is_replay_out_of_order {

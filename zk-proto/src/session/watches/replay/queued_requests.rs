@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl<W: Clone> Registry<W> {
-    /// Patches the queued requests that would replace a watch. Call it after restoring all watches,
+    /// Patches queued requests that would replace a watch. Call it after replaying all watches,
     /// and before sending any request.
     ///
     /// Only the last byte changes: a read ends with its watch flag, an `addWatch` with its mode.
@@ -39,7 +39,7 @@ impl<W: Clone> Registry<W> {
             let queued = queued_kinds.get(&path).copied().unwrap_or(KindSet::EMPTY);
             let existing = persistent_kinds(self.paths.get(path).on_server).union(queued);
 
-            // The request of a carried watch has already been changed.
+            // The request of a carried watch has already been patched.
             let patch =
                 if watch.carried { None } else { last_byte_for(self.wire_mode_beside(existing, kind), entry.op) };
             if patch.is_some() {

@@ -25,16 +25,12 @@ use crate::{
     },
 };
 
-/// How long to wait after a server was too busy to set watches again, or to remove one.
+/// How long to wait after a server was too busy to set watches, or to remove one.
 pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
-    /// Stores a throttled `setWatches` for a resend. The session sends three kinds, and stores each
-    /// as a `ReplayFrame`:
-    ///
-    /// * `SetWatches` is part of the replay.
-    /// * `SetWatch` restores a single one-shot watch that the server has lost.
-    /// * `TrackerWatch` sets the watch of a *tracker*, which emulates child events before 3.9.
+    /// Stores a throttled `setWatches` for a resend. It is either part of the replay, or sets a
+    /// single one-shot watch.
     #[cold]
     pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
@@ -44,8 +40,8 @@ impl<T, W: Clone> Session<T, W> {
         let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
         let was_replay_already_throttled = throttled.has_replay_frame();
         if is_part_of_replay && !was_replay_already_throttled {
-            // Only the replay carries persistent watches. `resync` is the index of the next watch
-            // to get a `Resync` event, so rewind it, once for each back-off.
+            // Only the replay sets persistent watches. Give each of them a `Resync` event, once per
+            // back-off. `self.resync` is the index of the next watch to get one.
             let first_index = 0;
             let has_persistent_watch = self.watches.next_persistent(first_index).is_some();
             self.resync = has_persistent_watch.then_some(first_index);
@@ -68,7 +64,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Each `setWatches` asks for the changes since some zxid. Returns the oldest such zxid among
-    /// those that have not succeeded on this link, if there are any.
+    /// those that have not succeeded on this connection, if there are any.
     ///
     /// The next replay must start there. If a frame since zxid 5 was throttled and another reply
     /// raised `last_zxid` to 9, a replay since 9 would miss the changes 6 to 9.
@@ -95,7 +91,8 @@ impl<T> Ready<T> {
         match request {
             Internal::SetWatches { .. } => Some(self.replay_zxid),
             Internal::SetWatch { since } => Some(since),
-            // This includes `TrackerWatch`: trackers end with their link, and are not replayed.
+            // The session also uses `setWatches` for child watches of its own (see
+            // `child_tracking`). Those end with the connection, and are not replayed.
             _ => None,
         }
     }

@@ -1,13 +1,12 @@
 //! Chooses the watches for each `setWatches` frame after a reconnect.
 //!
-//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). So order
-//! matters on a *shared* path, which has a persistent or recursive watch and also another kind.
+//! Usually one round over the watched paths is enough. But suppose that `/a` has a child watch and
+//! a recursive watch. Both are needed, because the recursive watch omits children that the session
+//! may not read. A server sets the recursive watches of a frame last. Before 3.9, that replaces the
+//! child watch on `/a` (ZOOKEEPER-4466).
 //!
-//! Usually one round over the paths is enough. But a server sets the recursive watches of a frame
-//! last, which would replace a child watch of the same path. Both are needed, because a recursive
-//! watch misses children that the session may not read. So the child watch is sent in a second
-//! round. That is safe: the server keeps separate modes for child events and data events, and a
-//! recursive watch needs only the latter.
+//! So the child watch is postponed to a second round. It does not replace the recursive watch in
+//! turn: that one gets its events from the server's separate table of data watches.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -27,8 +26,9 @@ pub(super) struct ReplayCursor {
     /// frame became full in the middle of the path.
     kinds_done: usize,
     round: Round,
-    /// A frame that the server has throttled is resent after later frames. An extra replay, with
-    /// this flag set, then restores the order on shared paths.
+    /// Whether to skip the paths for which `is_shared` is false. On a shared path, one watch can
+    /// replace another, so their order matters. Resending a throttled frame breaks that order, and
+    /// the session then sends the watches of these paths once more.
     only_shared_paths: bool,
 }
 
@@ -109,7 +109,7 @@ impl<W: Clone> Registry<W> {
         if cursor.round == Round::Second {
             // With a recursive watch, always send the child watch: even if it was set before, it
             // may have been replaced. If the caller has dropped the recursive watch since the first
-            // round, only `on_server` shows that the child watch was skipped.
+            // round, only `on_server` shows that the child watch was postponed.
             let is_child_watch_missing = !self.paths.get(path).on_server.contains(List::Child);
             let was_skipped = kinds.contains(WatchKind::Child) && (has_recursive || is_child_watch_missing);
             return if was_skipped { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
