@@ -3,9 +3,7 @@
 //! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
 //! *probe*, which sends a four-letter word to a server.
 //!
-//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A server may
-//! accept the TCP connection and then stay silent. If its host name has other addresses to try, the
-//! *address timer* therefore limits the TLS and ZooKeeper handshakes.
+//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS.
 //!
 //! `history` collects facts for [`Session::last_loss`], which explains a lost connection.
 
@@ -26,7 +24,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // For slow servers, the limit doubles once `dials` has covered all addresses.
+                // A server may accept the TCP connection and then stay silent. If its host name has
+                // other addresses to try, the address timer limits the wait for the handshake.
                 attempt.start_address_timer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -47,8 +46,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
                 // that name counts as a server.
                 let previous_count = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `closed_handshakes` serves to detect that all servers are behind our zxid. It
-                // knows them by address index, so a different number of addresses invalidates it.
+                // `closed_handshakes` records which servers have closed a handshake, by address
+                // index. With a different number of addresses, those indices are invalid.
                 if self.rotation.servers_per_name() != previous_count {
                     self.closed_handshakes = None;
                 }

@@ -42,8 +42,8 @@ impl Liveness {
             ProofRule::Replies => self.has_guards,
             // The last `sync` was throttled. No reply counts until a `sync` or a write succeeds.
             ProofRule::Throttled => true,
-            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. A read-only
-            // server has no leader to ask, whether or not the session is `Local` to it.
+            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. The other
+            // two rules are for a read-only server, which has no leader to ask.
             ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
         };
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / SYNCS_PER_TIMEOUT))

@@ -4,10 +4,6 @@
 //! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
 //! as held locks, count as lost a safety *margin* before that.
 //!
-//! Only the leader expires sessions, and a server that is cut off from it may keep answering. So a
-//! client with guards also sends a periodic `sync`, which needs the leader. A [`ProofRule`] says
-//! which replies count as confirmation.
-//!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
 //!
@@ -60,7 +56,8 @@ pub enum Lapse {
 enum State {
     /// The session has not connected yet, or has ended.
     Unconnected,
-    /// `Contact` records the traffic, and has the connection's [`ProofRule`].
+    /// `Contact` records the traffic. Its [`ProofRule`] says which replies confirm the session:
+    /// only the leader expires sessions, and a server may answer without reaching it.
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -144,10 +141,11 @@ impl Liveness {
         self.connect_time = nanos(connect_time);
     }
 
-    /// Returns whether the session is already confirmed as of `sent`, so that a successful reply
-    /// can skip `handle_reply`. That is common, because all requests of a batch have the same
-    /// `sent`. But if an overloaded server has throttled a `sync`, no reply may skip it: a
-    /// successful `sync` or write makes replies count again.
+    /// Returns whether a successful reply can skip `handle_reply`, because the session is already
+    /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
+    ///
+    /// In `Throttled`, the server has refused a `sync`, and its replies confirm nothing. A
+    /// successful `sync` or write ends that state, so `handle_reply` must see every reply.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)

@@ -1,17 +1,15 @@
 //! Finds out why a connection or session was lost, for the report that the user sees.
 //!
-//! The input is the session's log of [`Fact`]s, such as failed dials and missed deadlines. Unless
-//! the servers' answers show the cause, it is whichever of these took the most time:
-//!
-//! * `late`: the program did not run the client's event loop;
-//! * `asleep`: the machine was suspended;
-//! * `remote`: the servers or the network did not respond.
+//! The servers' answers may show the cause, such as a restore from a backup. Otherwise, the cause
+//! is whichever took the most time: a suspended machine, a stalled program, or the servers and the
+//! network. For example, no server heard from the client for 15 s, and the event loop ran 12 s
+//! late. The cause is then the program.
 
 use core::time::Duration;
 
 use super::{
     Fact, FactKind, LostLink, ServerStatus, Verdict,
-    evidence::{FailedAttempts, last_probe},
+    evidence::{FailedDials, last_probe},
     obstacle::Obstacle,
     outage::Outage,
     report::LossCause,
@@ -53,9 +51,9 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 
 /// Explains why servers did not know the session although its timeout had not passed.
 fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
-    // If the session's own server no longer knows it, the session was ended there. But servers are
-    // compared by name, and one name can stand for several. So if the client left on purpose, and
-    // only that name has refused it, it may have reached another server.
+    // If the session's own server no longer knows it, the session was ended there. But one host
+    // name can stand for several servers. After a deliberate move (`Left`), a refusal under the old
+    // name may thus come from another server.
     let may_be_other_server = lost.reason == DisconnectReason::Left && !unknown_to.other_server;
     if unknown_to.last_server && !may_be_other_server {
         return LossCause::EndedByServer;
@@ -138,8 +136,7 @@ struct SessionUnknownTo {
 
 impl SessionUnknownTo {
     fn new(facts: &[Fact], lost: &LostLink) -> Self {
-        let refusals =
-            || FailedAttempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession);
+        let refusals = || FailedDials::since(facts, lost).filter(|dials| dials.obstacle == Obstacle::UnknownSession);
         Self {
             last_server: refusals().any(|refusal| refusal.server.same_place(&lost.server)),
             other_server: refusals().any(|refusal| !refusal.server.same_place(&lost.server)),

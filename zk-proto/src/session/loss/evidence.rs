@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{Instant, Server, session::DisconnectReason};
 
-/// Attempts with one server that failed in the same way.
-pub(super) struct FailedAttempts<'a> {
+/// Dials of one server that failed in the same way.
+pub(super) struct FailedDials<'a> {
     pub(super) server: &'a Server,
     pub(super) reason: &'a DisconnectReason,
     pub(super) obstacle: Obstacle,
@@ -28,12 +28,12 @@ pub(super) struct FailedAttempts<'a> {
     pub(super) times: u32,
 }
 
-impl<'a> FailedAttempts<'a> {
+impl<'a> FailedDials<'a> {
     fn of(fact: &'a Fact) -> Option<Self> {
         let FactKind::DialsFailed { ref server, stage, ref reason, took, total_time, times } = fact.kind else {
             return None;
         };
-        let Classified { obstacle, is_proven } = obstacle::of_attempt(server, stage, reason, took);
+        let Classified { obstacle, is_proven } = obstacle::of_failed_dial(server, stage, reason, took);
         Some(Self { server, reason, obstacle, is_proven, at: fact.at, total_time, times })
     }
 
@@ -60,7 +60,7 @@ pub(super) fn last_probe(facts: &[Fact]) -> Option<ProbeResult<'_>> {
 /// Returns the error to quote beside `cause`, such as "Connection refused" for `ServersDown`.
 /// Prefers the latest dial that points to the cause, and falls back on the disconnect.
 pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCause) -> Option<Box<str>> {
-    let dials = FailedAttempts::since(facts, lost).filter(|dial| points_to(cause, dial.obstacle, dial.server));
+    let dials = FailedDials::since(facts, lost).filter(|dial| points_to(cause, dial.obstacle, dial.server));
     if let Some(latest) = dials.max_by_key(|dial| dial.at) {
         return text_if_informative(latest.reason);
     }
@@ -91,12 +91,12 @@ fn text_if_informative(reason: &DisconnectReason) -> Option<Box<str>> {
 }
 
 pub(super) fn is_unreachable_host(fact: &Fact) -> bool {
-    FailedAttempts::of(fact).is_some_and(|attempts| attempts.obstacle == Obstacle::Unreachable)
+    FailedDials::of(fact).is_some_and(|dials| dials.obstacle == Obstacle::Unreachable)
 }
 
 /// Returns the latest server that has closed connections without an answer more than once.
 pub(super) fn server_that_keeps_closing(facts: &[Fact]) -> Option<&Server> {
-    let attempts = facts.iter().filter_map(FailedAttempts::of);
-    let closed = attempts.filter(|attempts| attempts.obstacle == Obstacle::Closed && attempts.times > 1);
-    closed.max_by_key(|attempts| attempts.at).map(|attempts| attempts.server)
+    let dials = facts.iter().filter_map(FailedDials::of);
+    let closed = dials.filter(|dials| dials.obstacle == Obstacle::Closed && dials.times > 1);
+    closed.max_by_key(|dials| dials.at).map(|dials| dials.server)
 }

@@ -1,9 +1,9 @@
 //! Finds out why connections and sessions are lost.
 //!
-//! [`History`] records a few facts around an incident: whether the driver ran late or the wall
-//! clock jumped, and how each connection and each attempt ended. [`obstacle`] interprets a single
-//! failed connection or attempt, [`diagnosis`] derives the cause from all facts, and [`report`]
-//! contains the texts.
+//! For example, a connection breaks, and every server refuses the next dial (attempt to connect).
+//! [`History`] records each of these facts. [`obstacle`] classifies each failure, here as a
+//! refusal. [`diagnosis`] concludes that the servers are down, and [`report`] has the text for the
+//! user.
 
 mod diagnosis;
 mod evidence;
@@ -39,7 +39,7 @@ enum FactKind {
     ClockJumped(Duration),
     /// An established connection was lost, after the server had been `silent` for so long.
     Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
-    /// `times` attempts to connect failed in the same way. `took` is the duration of the last one.
+    /// `times` dials failed in the same way. `took` is the duration of the last one.
     DialsFailed {
         server: Server,
         stage: Option<Stage>,
@@ -70,8 +70,9 @@ pub(super) struct LostLink {
     pub(super) server: Server,
     pub(super) reason: DisconnectReason,
     pub(super) at: Instant,
+    /// When the client last heard from the server.
     pub(super) last_heard: Instant,
-    /// The send time of the latest message that a server is known to have received.
+    /// When a server last heard from the client: the send time of the latest confirmed message.
     pub(super) last_confirmed: Instant,
     /// The session timeout.
     pub(super) timeout: Duration,
@@ -79,7 +80,7 @@ pub(super) struct LostLink {
     /// Whether the server's TCP stack had acknowledged the sent bytes, if this is known.
     pub(super) delivery: Option<Delivery>,
     /// Whether the host seems up but its server hangs: TCP acknowledged all bytes, without a reply.
-    /// Not set once an attempt to connect has found a host unreachable.
+    /// Not set once a dial has found a host unreachable.
     pub(super) is_server_silent: bool,
     /// Whether the client has reconnected or the session has ended.
     pub(super) is_outage_over: bool,

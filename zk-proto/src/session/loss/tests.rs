@@ -1,9 +1,6 @@
-//! Tests how the client infers the cause of an outage from its failed attempts to reconnect.
+//! Tests how the client infers the cause of an outage from its failed dials.
 //!
-//! The input is the lost connection, and a log of `Fact`s such as failed dials. The result is a
-//! `Verdict`: a cause that is *certain* if the facts allow no other, and otherwise only *likely*. A
-//! connection or dial ends with `Silence` if it times out, and with `Hangup` if the transport fails
-//! without an error text.
+//! A cause is *certain* if the recorded facts allow no other, and otherwise only *likely*.
 //!
 //! A server without a leader closes handshakes. If that explanation fits, the cause is "no-quorum".
 //! Otherwise the client reports only the symptom, "handshakes-closed".
@@ -23,10 +20,10 @@ fn at(seconds: u32) -> Instant {
     Instant::ORIGIN + SECOND * seconds
 }
 
-/// The lost connection. The client has reconnected since.
+/// The lost connection. `reason` is `Silence` for a timeout, or `Hangup` for a transport failure
+/// without an error text. The client has reconnected since.
 ///
-/// TCP's counters (`delivery`) are unknown. So `is_server_silent`, which means that TCP has
-/// acknowledged all bytes but no reply came, is false even after a `Silence`.
+/// TCP's counters (`delivery`) are unknown. Only they can set `is_server_silent`.
 fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     LostLink {
         link: LinkId(1),
@@ -43,7 +40,7 @@ fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     }
 }
 
-/// Attempts that have each failed after a millisecond.
+/// Dials that have each failed after a millisecond.
 fn quick_failures(server: &str, stage: Stage, times: u32) -> FactKind {
     let server = Server::new(server, 1);
     let reason = Hangup;
@@ -194,7 +191,7 @@ fn an_attempt_that_fails_at_once_is_classified_by_its_error_text() {
         let reason = Transport(text.into());
         let unknown_stage = None;
         assert_eq!(
-            obstacle::of_attempt(&Server::new("a", 1), unknown_stage, &reason, Duration::ZERO).obstacle,
+            obstacle::of_failed_dial(&Server::new("a", 1), unknown_stage, &reason, Duration::ZERO).obstacle,
             expected,
             "{text}"
         );

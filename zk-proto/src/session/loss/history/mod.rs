@@ -1,11 +1,8 @@
 //! Records the facts that explain why a connection or session was lost.
 //!
-//! An *outage* lasts from `record_disconnect` to `end_outage` (in [`reports`]), which turns the
-//! facts into a [`SessionReport`]. For example: the driver ran 12 s late, the server hung up, and
-//! the session had expired. The report concludes that the program stalled.
-//!
-//! The *driver* is the event loop that runs the session. `last_confirmed` is the last time at which
-//! a server is known to have heard from the client. Nothing before it can have caused a loss.
+//! For example: the driver (the event loop) ran 12 s late, the server hung up, and the next server
+//! did not know the session. When the client reconnects or the session ends, [`reports`] turns
+//! these facts into a [`SessionReport`]. Here, it concludes that the program stalled.
 
 mod reports;
 
@@ -24,11 +21,11 @@ use crate::{
     session::DisconnectReason,
 };
 
-/// Shorter delays of the driver are left out of the metrics.
+/// The driver counts as late if it misses a deadline by at least this much.
 pub(in crate::session) const MIN_LATENESS: Duration = Duration::from_millis(10);
 
-/// Shorter delays and clock jumps cannot contribute to a loss, so they do not become facts.
-const MIN_RECORDED_DELAY: Duration = Duration::from_millis(250);
+/// Lateness or a clock jump below this is too short to explain a loss, and becomes no fact.
+const MIN_FACT_DURATION: Duration = Duration::from_millis(250);
 
 /// A full log keeps its `FIRST_FACTS`, which show how an outage began, and the latest ones.
 const MAX_FACTS: usize = 16;
@@ -45,7 +42,8 @@ pub(in crate::session) struct History {
 
 #[derive(Debug, Default)]
 struct Log {
-    driver_delays: SlowHistogram,
+    /// For the metrics. A `SlowHistogram` is a compact histogram for infrequent events.
+    driver_lateness: SlowHistogram,
     facts: Vec<Fact>,
     /// The connection that was lost, until the next one or the end of the session.
     lost: Option<Box<LostLink>>,
@@ -58,25 +56,26 @@ impl History {
         self.log.get_or_insert_default()
     }
 
-    /// Records that the driver ran late. Delays before `last_confirmed` were harmless.
+    /// Records that the driver ran late. `last_confirmed` is when a server is last known to have
+    /// heard from the client. Earlier facts cannot explain a loss.
     pub(crate) fn record_late_driver(&mut self, by: Duration, now: Instant, last_confirmed: Option<Instant>) {
         if by < MIN_LATENESS {
             return;
         }
         let log = self.log();
-        log.driver_delays.record(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
-        if by >= MIN_RECORDED_DELAY {
+        log.driver_lateness.record(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX));
+        if by >= MIN_FACT_DURATION {
             log.forget_harmless_facts(last_confirmed);
             log.add(now, FactKind::DriverLate(by));
         }
     }
 
-    /// Returns the sum of the driver's recorded delays after `since`.
+    /// Returns the driver's total recorded lateness after `since`.
     #[cfg(feature = "recipes")]
     pub(crate) fn late_since(&self, since: Instant) -> Duration {
         let facts = self.log.iter().flat_map(|log| &log.facts);
-        let delay = |fact: &Fact| if let FactKind::DriverLate(by) = fact.kind { Some(by) } else { None };
-        facts.filter(|fact| fact.at > since).filter_map(delay).sum()
+        let lateness = |fact: &Fact| if let FactKind::DriverLate(by) = fact.kind { Some(by) } else { None };
+        facts.filter(|fact| fact.at > since).filter_map(lateness).sum()
     }
 
     /// Records a fact if the wall clock (`wall`, since 1970) has jumped ahead of the monotonic one,
@@ -86,7 +85,7 @@ impl History {
         let ahead = nanos.saturating_sub_unsigned(now.as_nanos());
         let previously_ahead = self.wall_ahead.replace(ahead).unwrap_or(ahead);
         let jump = Duration::from_nanos(u64::try_from(ahead.saturating_sub(previously_ahead)).unwrap_or_default());
-        if jump >= MIN_RECORDED_DELAY {
+        if jump >= MIN_FACT_DURATION {
             let log = self.log();
             log.forget_harmless_facts(last_confirmed);
             log.add(now, FactKind::ClockJumped(jump));
@@ -96,6 +95,7 @@ impl History {
     pub(crate) fn record_disconnect(&mut self, lost: LostLink) {
         let log = self.log();
         log.forget_harmless_facts(Some(lost.last_confirmed));
+        // `last_heard` is when the client last heard from the server.
         let silent_for = lost.at.saturating_since(lost.last_heard);
         let fact =
             FactKind::Disconnected { server: lost.server.clone(), reason: lost.reason.clone(), silent: silent_for };
@@ -109,15 +109,17 @@ impl History {
         Some(&self.log.as_deref()?.lost.as_deref()?.server)
     }
 
-    /// Records whether the server's host has acknowledged, at the TCP level, the bytes that were
-    /// sent on a connection that was just given up. `link` is the lost one, or a later attempt.
+    /// Records whether the server's host has acknowledged, at the TCP level, the bytes sent on
+    /// `link`. The client has just given up that connection.
     pub(crate) fn record_delivery(&mut self, link: LinkId, delivery: Delivery) {
         let Some(Log { lost: Some(lost), facts, .. }) = self.log.as_deref_mut() else { return };
+        // The driver also calls this for failed dials during the outage. `lost.delivery` describes
+        // only the connection whose loss began the outage, so they must not overwrite it.
         if lost.link == link {
             lost.delivery = Some(delivery);
         }
-        // The host has acknowledged everything, and no attempt has found a host unreachable. So the
-        // network works, and the server itself is silent.
+        // Any connection can show that the network works: the host has acknowledged everything. The
+        // server itself is then silent, unless a dial has found a host unreachable.
         if delivery.is_complete() && !facts.iter().any(is_unreachable_host) {
             lost.is_server_silent = true;
         }
@@ -153,7 +155,7 @@ impl History {
         }
     }
 
-    /// Records a failed attempt to connect. Equal failures with one server share a fact.
+    /// Records a failed dial. Equal failures with one server share a fact.
     pub(crate) fn record_failed_attempt(
         &mut self,
         server: &Server,
@@ -165,7 +167,7 @@ impl History {
         let log = self.log();
         // Compare the classified failures, not their texts. Those differ in details, such as the
         // time at which a certificate was checked.
-        let new_obstacle = obstacle::of_attempt(server, stage, reason, took);
+        let new_obstacle = obstacle::of_failed_dial(server, stage, reason, took);
         for fact in &mut log.facts {
             let FactKind::DialsFailed {
                 server: known_server,
@@ -178,8 +180,10 @@ impl History {
             else {
                 continue;
             };
-            let is_same_step = known_server.same_place(server) && *known_stage == stage;
-            if is_same_step && obstacle::of_attempt(server, stage, last_reason, *last_took) == new_obstacle {
+            let is_same_server_and_stage = known_server.same_place(server) && *known_stage == stage;
+            if is_same_server_and_stage
+                && obstacle::of_failed_dial(server, stage, last_reason, *last_took) == new_obstacle
+            {
                 last_reason.clone_from(reason);
                 *last_took = took;
                 *total_time += took;
@@ -201,9 +205,9 @@ impl History {
         );
     }
 
-    /// Returns the driver's delays, for the metrics.
+    /// Returns the driver's lateness, for the metrics.
     pub(crate) fn late_runs(&self) -> Histogram {
-        self.log.as_deref().map(|log| (&log.driver_delays).into()).unwrap_or_default()
+        self.log.as_deref().map(|log| (&log.driver_lateness).into()).unwrap_or_default()
     }
 
     /// Returns the number of losses for each cause.

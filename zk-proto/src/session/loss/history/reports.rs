@@ -51,7 +51,7 @@ impl History {
         }
     }
 
-    /// Returns why there was no connection since `since`. `None` if no attempt has failed.
+    /// Returns why there was no connection since `since`. `None` if no dial has failed.
     #[cfg(feature = "client")]
     pub(crate) fn cause_of_no_connection(
         &self,

@@ -4,8 +4,7 @@
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
 //! are listed here too, with the closing parenthesis that ends the number.
 //!
-//! A classification is *proven* if the text fits no other obstacle. An unknown error becomes
-//! `Culprit::Other`, which reports the text as it is. That involves no guess, so it is proven too.
+//! An `Obstacle` is a kind of failure. It is *proven* if the text fits no other kind.
 
 use super::{Classified, Culprit, Obstacle, closed_by_peer, proven};
 use crate::Stage;
@@ -77,5 +76,6 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     if has(CLOSED) {
         return closed_by_peer(stage);
     }
+    // The report quotes an unknown error as it is, which involves no guess.
     proven(Obstacle::Error(Culprit::Other))
 }

@@ -1,6 +1,8 @@
-//! Classifies why one connection, or one attempt to connect, has failed.
+//! Classifies why one connection, or one dial (attempt to connect), has failed.
 //!
-//! `Client::last_loss` explains an outage from these results, and says whether it is certain.
+//! The kind of failure is an *obstacle*. For example, the error "connection refused" proves the
+//! obstacle `Refused`. If a TCP connect fails at once without an error text, `Refused` is only a
+//! guess. `Client::last_loss` explains an outage from these results.
 
 mod error_text;
 
@@ -18,7 +20,7 @@ const MAX_REFUSAL_TIME: Duration = Duration::from_secs(1);
 /// The protocol version with which ClickHouse Keeper answers while it has no leader.
 const KEEPER_HAS_NO_LEADER: i32 = 42;
 
-/// How a connection or an attempt to connect failed.
+/// How a connection or a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
     /// The other end closed the connection without an answer. Servers without a leader do that, and
@@ -76,8 +78,8 @@ impl Culprit {
     }
 }
 
-/// Classifies an attempt that failed in `stage`, which is `None` if the event loop reports none.
-pub(super) fn of_attempt(
+/// Classifies a dial that failed in `stage`, which is `None` if the event loop reports none.
+pub(super) fn of_failed_dial(
     server: &Server,
     stage: Option<Stage>,
     reason: &DisconnectReason,
@@ -107,11 +109,10 @@ pub(super) fn of_attempt(
     }
 }
 
-/// As [`of_attempt`], for a connection that had served the session. Such a connection is past the
-/// lookup, TCP and TLS, so it is classified like a failure in the handshake, where the duration
-/// does not matter.
+/// As [`of_failed_dial`], for a connection that had served the session. It is past the lookup, TCP
+/// and TLS, so it is classified like a failed handshake, where the duration does not matter.
 pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> Classified {
-    of_attempt(server, Some(Stage::Handshake), reason, Duration::ZERO)
+    of_failed_dial(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
 
 fn of_timeout(server: &Server, stage: Option<Stage>) -> Classified {

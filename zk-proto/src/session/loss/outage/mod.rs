@@ -1,10 +1,10 @@
 //! Diagnoses an outage from how the connection ended, and how the dials since then have failed.
 //!
-//! If no dial has failed, the lost connection is the only evidence. Otherwise, [`quick_failures`]
-//! diagnoses the dials that failed at once, and [`timeouts`] those that got no answer.
+//! For example, a server closes the connection. If the next dial succeeds, that server is the
+//! cause. If every server refuses, they are all down ([`quick_failures`]). If no TCP connect gets
+//! an answer, the network is lost ([`timeouts`]).
 //!
-//! An [`Obstacle`] is the way in which a dial failed. It is *proven*, and a [`Verdict`] is
-//! *certain*, if the recorded [`Fact`]s allow no other explanation.
+//! An [`Obstacle`] is the way in which a dial failed. It is *proven* if it involves no guess.
 
 mod quick_failures;
 mod timeouts;
@@ -14,7 +14,7 @@ use core::time::Duration;
 
 use super::{
     Fact, LostLink, Verdict,
-    evidence::FailedAttempts,
+    evidence::FailedDials,
     obstacle::{self, Classified, Obstacle},
     report::LossCause,
 };
@@ -26,7 +26,7 @@ use crate::{
 pub(super) struct Outage<'a> {
     lost: &'a LostLink,
     /// The failed dials, grouped by server and by how they failed.
-    failures: Vec<FailedAttempts<'a>>,
+    failures: Vec<FailedDials<'a>>,
     has_reconnected: bool,
     /// The time since the disconnect.
     lasted: Duration,
@@ -40,11 +40,10 @@ impl<'a> Outage<'a> {
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
         // A dial explains no outage if the server has answered it (`UnknownSession`), or the client
         // has abandoned it (`Left`).
-        let is_failure =
-            |dials: &FailedAttempts<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+        let is_failure = |dials: &FailedDials<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
             lost,
-            failures: FailedAttempts::since(facts, lost).filter(is_failure).collect(),
+            failures: FailedDials::since(facts, lost).filter(is_failure).collect(),
             has_reconnected: end.is_none() && lost.is_outage_over,
             lasted: until.saturating_since(lost.at),
             initial_silence: match lost.reason {
@@ -75,7 +74,7 @@ impl<'a> Outage<'a> {
                 return verdict;
             }
         }
-        self.blame_network().unwrap_or_else(|| self.blame_slow_step(until))
+        self.blame_network().unwrap_or_else(|| self.blame_slow_stage(until))
     }
 
     /// Returns whether the client has reconnected, and only the lost server's dials have failed.
@@ -85,7 +84,7 @@ impl<'a> Outage<'a> {
         self.has_reconnected && no_other_failed && self.lost.server_count > 1
     }
 
-    /// Returns whether waiting for answers took more than half of the outage. If attempts fail at
+    /// Returns whether waiting for answers took more than half of the outage. If dials fail at
     /// once, most of the time passes in back-offs instead.
     fn was_mostly_waiting(&self) -> bool {
         // An unreachable host did not answer the TCP connect. Any other timeout counts as slow.
@@ -93,7 +92,7 @@ impl<'a> Outage<'a> {
         waited * 2 > self.initial_silence + self.lasted
     }
 
-    /// Considers only the lost connection, and attempts at the same server.
+    /// Considers only the lost connection, and dials of the same server.
     fn blame_lost_connection(&self) -> Verdict {
         let lost = self.lost;
         let server = lost.server.clone();
@@ -132,7 +131,7 @@ impl<'a> Outage<'a> {
         self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off())
     }
 
-    fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedAttempts<'a>> {
+    fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedDials<'a>> {
         self.failures.iter().filter(move |dials| dials.obstacle == obstacle)
     }
 

@@ -18,7 +18,7 @@ impl Outage<'_> {
         let commonest = errors.max_by_key(|dials| self.count(dials.obstacle))?;
         let Obstacle::Error(culprit) = commonest.obstacle else { return None };
         let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
-        // Servers are dialled in turn, so a lead of one attempt may only reflect their order.
+        // Servers are dialled in turn, so a lead of one dial may only reflect their order.
         let is_dominant = closed_or_refused == 0 || self.count(commonest.obstacle) > closed_or_refused + 1;
         if !is_dominant {
             return None;
@@ -33,7 +33,7 @@ impl Outage<'_> {
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
-        // With two of three servers down, each round of attempts has two refusals, and one close
+        // With two of three servers down, each round of dials has two refusals, and one close
         // from the leaderless survivor. A single close may only be from a shutdown, so require
         // about one per round: `closed >= refusals / server_count`.
         let closed = self.closed_count();

@@ -1,29 +1,23 @@
 //! Diagnoses an outage in which dials got no answer.
 //!
-//! A dial has several steps, such as the name lookup, the TCP connect and the handshake. Its
-//! [`Obstacle`] says how it failed:
+//! The cause depends on the stage in which they timed out, which their [`Obstacle`] records:
 //!
-//! * `Unreachable`: the TCP connect got no answer. The network is the likely cause.
-//! * `Slow`: another step timed out. The cause is that step, or for the handshake a hung server.
+//! * `Unreachable`: the TCP connect. The network is the likely cause.
+//! * `Slow`: any other stage, such as the name lookup. A slow handshake points to a hung server.
 //!
-//! An obstacle is either *proven* or guessed. For example, if the event loop reports no steps, a
-//! timeout counts as `Unreachable`. For a host name that is a guess: its lookup may have hung.
-//!
-//! Each entry of `failures` groups the dials of one server that failed in the same way.
-//! `unreachable_time` and `slow_time` add up the durations of all dials with that obstacle.
-//!
-//! `lost` is the connection whose loss began the outage. `lost.is_server_silent` means that a
-//! server's host acknowledged all bytes while the server answered nothing. So the network worked.
+//! An outage can have both. If dials waited 8 s for TCP connects and 2 s for handshakes, the longer
+//! wait decides, and the network is the cause.
 
 use super::{Outage, count_distinct};
 use crate::{
     Instant, Stage,
-    session::loss::{LossCause, Verdict, evidence::FailedAttempts, obstacle::Obstacle},
+    session::loss::{LossCause, Verdict, evidence::FailedDials, obstacle::Obstacle},
 };
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // A hung server seems unreachable too, once its accept queue is full.
+        // A hung server seems unreachable too, once its accept queue is full. But its host still
+        // acknowledges the bytes on an open connection, which `is_server_silent` records.
         let is_server_hung = self.lost.is_server_silent && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
         // Without a route, dials fail at once. Both times are then zero, which must count too.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
@@ -41,28 +35,29 @@ impl Outage<'_> {
         are_all_unreachable && self.lost.server_count > 1 && !self.lost.is_server_silent
     }
 
-    /// Returns whether TCP failed to deliver bytes on the lost connection, and dials found all
-    /// other servers unreachable. Again, a single server proves nothing.
+    /// Returns whether TCP failed to deliver bytes on the connection whose loss began the outage,
+    /// and dials found all other servers unreachable. Again, a single server proves nothing.
     fn lost_packets_prove_network_loss(&self) -> bool {
         // Servers may be slow for a moment when the network works again. So tolerate slow dials, as
         // long as the unreachable time clearly dominates.
         const MIN_UNREACHABLE_TO_SLOW_RATIO: u32 = 4;
         let is_slow_time_minor = self.slow_time() * MIN_UNREACHABLE_TO_SLOW_RATIO <= self.unreachable_time();
+        // Leave out guesses: if the event loop reports no stages, a name lookup may have hung.
         let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
         let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
         let are_all_unreachable = unreachable_servers >= self.lost.server_count;
         self.has_lost_packets() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
     }
 
-    /// Blames the group of slow dials that took longest, in an outage that lasted up to `until`.
-    /// This is the last diagnosis to be tried, so it also handles an outage without slow dials.
-    pub(super) fn blame_slow_step(&self, until: Instant) -> Verdict {
+    /// Blames the server or stage whose slow dials took longest, in an outage up to `until`. This
+    /// is the last diagnosis to be tried, so it also handles an outage without slow dials.
+    pub(super) fn blame_slow_stage(&self, until: Instant) -> Verdict {
         let lost = self.lost;
         // Whether the lost connection timed out, as opposed to being closed.
         let began_with_silence = !self.initial_silence.is_zero();
         let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
         let slowest = slow.max_by_key(|dials| dials.total_time);
-        let Some(&FailedAttempts { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
+        let Some(&FailedDials { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
             // No dial was slow, so the only timeout left to blame is that of the lost connection.
             // It does not explain why dials failed too, so the verdict is uncertain.
             let cause = if began_with_silence { self.blame_lost_connection().cause } else { LossCause::Unclear };

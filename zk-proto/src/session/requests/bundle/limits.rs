@@ -1,12 +1,11 @@
 //! Limits the size of a [bundle](super), a `multiRead` that combines queued reads.
 //!
-//! A huge reply can exhaust a server's heap, so callers *promise* a maximum size for each result.
-//! For example, walks and caches promise 16 KiB for a child list if the node's last `Stat` showed
-//! at most 64 children.
+//! A huge reply can exhaust a server's heap. So the session bundles a read only if its caller
+//! *promises* a maximum size for the result. A promise can be wrong: a `getData` promises 1 KiB,
+//! and returns 50 KiB. From then on, each `getData` that promises less than 50 KiB is sent alone.
 //!
-//! * After a result that is larger than promised, the session ignores promises below that size.
-//! * A bundle that was in flight when the connection broke may have caused the disconnect. So its
-//!   reads are resent one by one, and the maximum size of a bundle restarts at one read.
+//! If the connection breaks with a bundle in flight, its size may have been the cause. So the limit
+//! drops to one read per request, and grows again as more reads are sent.
 
 use core::num::NonZeroU32;
 
@@ -41,7 +40,7 @@ impl PromisedSize {
 /// What the session has learned from broken promises and lost bundles.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Bundling {
-    /// The size of the largest data that exceeded its promised size. Lower promises are ignored.
+    /// The size of the largest data that exceeded its promised size.
     pub(in crate::session) oversized_bytes: usize,
     /// As `oversized_bytes`, for child lists. These cause no warning, because their promises mostly
     /// come from walks and caches, not from the program.
@@ -69,7 +68,7 @@ impl Bundling {
         }
     }
 
-    /// Returns whether a promise of `bytes`, without `RESULT_OVERHEAD`, is still accepted.
+    /// Returns whether a read that promises `bytes`, without `RESULT_OVERHEAD`, may be bundled.
     /// Changes nothing: it takes `&mut self` only to share `oversized_bytes_mut`.
     #[inline]
     pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
@@ -102,7 +101,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         let data_bytes = result_bytes - RESULT_OVERHEAD;
         let largest = self.bundling.oversized_bytes_mut(op);
-        // Promises below `largest` are already ignored, so only a new maximum affects the queue.
+        // Reads that promise less than `largest` are already sent alone. So only a new maximum
+        // affects the queue.
         if data_bytes > *largest {
             *largest = data_bytes;
             for entry in &mut self.send_queue.entries {

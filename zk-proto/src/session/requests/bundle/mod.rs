@@ -1,9 +1,9 @@
 //! Combines queued reads into one `multiRead` request, a *bundle*.
 //!
-//! A `multiRead` of a hundred nodes costs a server hardly more time than a single read, but the
-//! server builds its reply in one piece. Only the caller knows how large that is. So reads share a
-//! request if they are adjacent in the send queue, and their callers have
-//! [promised](crate::Session::submit_small) sizes that add up to no more than one large node.
+//! A `multiRead` of a hundred nodes costs a server hardly more time than a single read. But the
+//! server builds the reply in one piece, so it must stay small. Callers therefore
+//! [promise](crate::Session::submit_small) a maximum size for each result. Adjacent reads share a
+//! bundle while those sizes add up to at most 1 MiB: for example, ten reads of 100 KiB.
 //!
 //! Each read keeps its own entry in the send queue, with its caller, time limit and frame, and gets
 //! its part of the reply. Identical reads share one part, so a node that is larger than promised
@@ -108,7 +108,7 @@ impl<T> SendQueue<T> {
         bundler.bundling.note_sent_reads(reads);
         self.mark_reads_sent(plan.result_indices, now);
 
-        // The first entry stands for the bundle.
+        // The first entry records how many reads the bundle has, and that it needs `multiRead`.
         let first = self.entries.front_mut()?;
         let frame = match plan.multi_read {
             Some(frame) => {

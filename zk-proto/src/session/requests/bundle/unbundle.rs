@@ -3,9 +3,6 @@
 //!
 //! If the reply is an unexpected error or malformed, the session resends the reads one by one. But
 //! if a later request is in flight, resent reads could see its effect, so they fail instead.
-//!
-//! The first bundle for a server is a *trial*, because the server may not support `multiRead`. The
-//! session holds back later requests until the reply (`gate`), so a trial can always be resent.
 
 use alloc::vec::Vec;
 
@@ -41,6 +38,8 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         let remaining_count = usize::from(first.requests_in_frame) - 1;
+        // A server may not support `multiRead`, so its first bundle is a trial. The gate holds back
+        // later requests until the reply, so the reads of a trial can always be resent.
         let is_trial = ready.gate.is_trial(&first);
         let is_last_in_flight = ready.in_flight.len() == remaining_count;
         if refuses_unknown_op(header) {
@@ -130,7 +129,7 @@ impl<T, W: Clone> Session<T, W> {
         // Without a result, the read gets an empty body, which its caller fails to decode.
         let (err, body) = result.unwrap_or((ErrorCode::Ok, Bytes::new()));
         let bytes = ReplyHeader::MIN_BYTES + body.len();
-        // A bundle's frame may exceed the limit, which applies to each read's part instead.
+        // `receive_frame_bytes` limits each read's result, not the bundle's whole reply.
         if bytes > self.config.limits.receive_frame_bytes {
             // The caller gets an error now, and `complete` only does the bookkeeping.
             let abandoned = read.abandon();
