@@ -1,4 +1,7 @@
-//! How a recipe names the nodes in its queue, and which of them block a contender.
+//! How locks, semaphores and elections name their nodes, and which nodes wait for which.
+//!
+//! Each holder or waiter, a *contender*, has a sequential node. A node *blocks* a later contender
+//! if that one may have to wait for it. For example, only writers' nodes block a reader.
 
 use super::Contender;
 use crate::{recipes::support::guid::Guid, request::Children};

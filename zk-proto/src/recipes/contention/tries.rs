@@ -1,8 +1,8 @@
-//! Keeps a client's concurrent tries from creating nodes that cannot win.
+//! Limits how many nodes a client's concurrent `try_acquire` calls create.
 //!
-//! A *try* is a call such as `try_acquire`. It lists the contenders, creates a node if the lock is
-//! free, and lists them again. Tries that start together, or queue up during a stall, all find it
-//! free. If each created a node, each would then list the nodes of all earlier ones.
+//! Such a call, a *try*, lists the lock's children, creates a node if the lock is free, and lists
+//! them again. If 100 tries start together, all find the lock free, but only one can get it. So
+//! only the first creates a node. The others report that the lock is busy.
 
 use crate::{
     SessionId,

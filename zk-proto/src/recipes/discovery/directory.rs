@@ -1,4 +1,7 @@
 //! A cache of a service's instances.
+//!
+//! Each child of a node such as `/services/search` describes one instance in JSON. A
+//! `ChildrenCache` watches these children, and this file decodes them.
 
 use std::{
     collections::BTreeMap,
@@ -131,8 +134,8 @@ impl ServiceDirectory {
         Ok(self.view(self.cache.changed(&known.children).await?))
     }
 
-    /// Returns the names of all nodes that may differ between two views; `None` when too much has
-    /// changed to remember it.
+    /// Returns the names of all nodes that may differ between two views. Returns `None` if the
+    /// cache no longer remembers all changes between them.
     pub(super) fn changes(&self, from: &ServiceView, to: &ServiceView) -> Option<Vec<Arc<str>>> {
         self.cache.changes(&from.children, &to.children)
     }

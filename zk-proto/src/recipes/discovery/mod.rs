@@ -1,10 +1,9 @@
 //! Service discovery: instances of a service register, and clients find one to call.
 //!
-//! A registration is a [kept node](super::KeptNode), which the client recreates whenever it is
-//! missing. It contains the same JSON as with Curator's discovery. A directory is a
-//! [cache](super::ChildrenCache) of a service's instances. A provider picks one of them by a
-//! [`Strategy`], a pure function, and leaves out those that are down. Begin reading at
-//! [`Discovery`].
+//! For example, an instance registers as `/services/search/search-17`, with the same JSON as in
+//! Curator's discovery. Its client [recreates](super::KeptNode) that node whenever it is missing.
+//! Other clients [cache](super::ChildrenCache) the children of `/services/search`. They pick one by
+//! a [`Strategy`], and leave out those that are down. Begin reading at [`Discovery`].
 
 mod coercion;
 mod directory;

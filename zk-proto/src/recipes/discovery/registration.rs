@@ -1,4 +1,4 @@
-//! Keeps an instance registered.
+//! Keeps a service instance registered, as JSON in a node such as `/services/search/search-17`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -69,8 +69,8 @@ impl ServiceRegistration {
         self.lock_desired().instance.clone()
     }
 
-    /// Locks the desired instance. First updates it if `node` has accepted data from another
-    /// client.
+    /// Locks the desired instance, and brings it up to date. With `OnChange::Accept`, `node` may
+    /// have adopted data that another client wrote.
     fn lock_desired(&self) -> MutexGuard<'_, DesiredInstance> {
         let mut desired = self.desired.lock().unwrap_or_else(PoisonError::into_inner);
         let data = self.node.data();

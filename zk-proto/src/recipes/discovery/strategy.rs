@@ -47,7 +47,7 @@ pub(super) fn pick(
     }
     let index = match (strategy, key) {
         (Strategy::Random, _) | (Strategy::RendezvousHash, None) => pick_random(instances, random())?,
-        (Strategy::RoundRobin, _) => pick_next(instances, state),
+        (Strategy::RoundRobin, _) => pick_round_robin(instances, state),
         (Strategy::Sticky, _) => match find_last_pick(instances, state) {
             Some(same) => return Some(same),
             None => pick_random(instances, random())?,
@@ -69,7 +69,7 @@ fn pick_random(instances: &[&DiscoveredInstance], random: u64) -> Option<usize> 
 }
 
 /// Picks the first instance whose name sorts after the previous pick, wrapping around.
-fn pick_next(instances: &[&DiscoveredInstance], state: &PickState) -> usize {
+fn pick_round_robin(instances: &[&DiscoveredInstance], state: &PickState) -> usize {
     let Some((last_name, _)) = &state.last else { return 0 };
     instances.partition_point(|instance| instance.node <= *last_name) % instances.len()
 }

@@ -36,7 +36,7 @@ enum Attempt {
 enum Step {
     Inside(Zxid),
     /// The deadline has passed, and the member has deleted its node.
-    Withdrawn,
+    TimedOut,
     OwnNodeGone,
     ReadAgain,
 }
@@ -45,8 +45,8 @@ enum Step {
 struct Snapshot {
     state: EntryState,
     names: Children,
-    /// The data version of the barrier's node. Members increment it when they open the barrier,
-    /// close it or enter late, so that writes based on an older snapshot fail.
+    /// The data version of the barrier's node. A member raises it when it opens or closes the
+    /// barrier, or enters an open one. A transaction that checks the old version then fails.
     barrier_version: i32,
     ready_watcher: CheckedWatcher,
 }
@@ -103,7 +103,7 @@ impl DoubleBarrier {
             let step = self.act_on(&mut snapshot, &own, deadline).await;
             match step {
                 Ok(Step::Inside(round)) => return Ok(Attempt::Inside { own, round }),
-                Ok(Step::Withdrawn) => {
+                Ok(Step::TimedOut) => {
                     own.forget();
                     return Ok(Attempt::TimedOut);
                 }
@@ -138,7 +138,7 @@ impl DoubleBarrier {
             EntryState::TooFewMembers if deadline.has_passed => {
                 // Fails as a conflict if the barrier has opened since the snapshot.
                 self.withdraw(session, own, snapshot.barrier_version).await?;
-                return Ok(Step::Withdrawn);
+                return Ok(Step::TimedOut);
             }
             EntryState::TooFewMembers => self.wait_for_change(own, snapshot, deadline).await?,
         }
@@ -184,8 +184,9 @@ impl DoubleBarrier {
     }
 
     async fn read_snapshot(&self, session: SessionId, own: &OwnNode) -> Result<Snapshot, Error> {
-        // List the members before reading `ready`. If the barrier opens or closes in between, the
-        // version that came with the list is outdated, so a write based on this snapshot fails.
+        // List the children first, because `barrier_version` comes with that reply. If the barrier
+        // opens or closes between the two reads, a transaction that checks this version fails. The
+        // member then takes a new snapshot.
         let list = self.client.get_children(&self.path).in_session(session).resend();
         let watch_ready = self.client.exists(&self.ready_path).watch().in_session(session).resend();
         let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;

@@ -1,10 +1,11 @@
 //! The transactions that a member sends while it tries to enter a double barrier.
 //!
-//! The barrier is open while its child `ready` exists. Opening, closing and entering late all raise
-//! the version of the barrier's node, by writing empty data to it.
+//! The barrier is open while its child `ready` exists. A member first reads the `version` of the
+//! barrier's node and the `names` of its children. Both can change before the member writes.
 //!
-//! A member first reads that node's `version` and the `names` of its children, in `session`. A
-//! transaction that takes `version` fails if another member has raised it since.
+//! For example, `a` times out just as `b` opens the barrier. `b` also writes empty data to the
+//! barrier's node, which raises its version. `a` checks the old version when it deletes its own
+//! node, so that transaction fails, and `a` enters instead.
 
 use super::{DoubleBarrier, state::members};
 use crate::{
@@ -27,8 +28,7 @@ impl DoubleBarrier {
         multi.create_with(create_ready).in_session(session).await.map(|_| ())
     }
 
-    /// Closes a barrier whose members have all gone without deleting `ready`. A *round* lasts from
-    /// the opening of the barrier until its last member leaves.
+    /// Closes a barrier whose members have all gone without deleting `ready`.
     pub(super) async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
         let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
         multi.in_session(session).await.map(|_| ())
@@ -60,11 +60,10 @@ impl DoubleBarrier {
         Ok(None)
     }
 
-    /// Enters a barrier that is already open, provided that `member` is still inside. With no
-    /// member inside, the round is over, and the caller must wait for the next.
+    /// Enters a barrier that is already open, provided that `member` is still inside.
     ///
     /// Marks the node `own` as inside by setting its data. Also raises the version of the barrier's
-    /// node, so that a client that has not seen the mark fails to close the barrier.
+    /// node, so that a member that has not seen the mark fails to close the barrier.
     pub(super) async fn enter_late(&self, own: &OwnNode, member: &str) -> Result<(), Error> {
         let multi =
             self.client.multi().check(member, None).check(&self.ready_path, None).set_data(&self.path, b"", None);

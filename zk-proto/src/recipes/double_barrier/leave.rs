@@ -37,7 +37,7 @@ pub struct DoubleBarrierGuard {
     pub(super) own: Option<OwnNode>,
     pub(super) name: String,
     pub(super) session: SessionId,
-    /// The transaction that opened the barrier.
+    /// The `czxid` of the `ready` node that let this member in.
     pub(super) round: Zxid,
 }
 
@@ -72,9 +72,9 @@ impl DoubleBarrierGuard {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
-        // If the node's create was lost and retried, keep the node until the lost request can no
-        // longer arrive. While the node exists, that request fails. Later, it would add a node that
-        // counts as a member of the next round.
+        // If the node's create was resent after a disconnect, a stalled server may still apply the
+        // first request. Keep the node meanwhile, so that this request fails with `NodeExists`.
+        // Otherwise it would recreate the node, which would count as a member of the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
             create.wait_out_stall(&self.barrier.client).await;
         }
@@ -203,7 +203,7 @@ impl DoubleBarrierGuard {
 impl Drop for DoubleBarrierGuard {
     fn drop(&mut self) {
         if let Some(own) = self.own.take() {
-            // Deletes the node in the background, once a lost create can no longer arrive.
+            // Deletes the node in the background, after the same wait as at the start of `leave`.
             own.delete_after_stall();
         }
     }

@@ -1,9 +1,10 @@
-//! Decides the next step of a member that enters or leaves a double barrier, from the children of
-//! the barrier's node. Does no IO.
+//! Decides the next step of a member that enters or leaves a double barrier. Does no IO.
+//!
+//! The barrier's node has one child for each member, and the child `ready` while it is open. If a
+//! member's node was created at zxid 10 and `ready` at 12, the barrier has let that member in.
 
 use crate::Zxid;
 
-/// The node that lets members in.
 pub(super) const READY: &str = "ready";
 
 /// Returns the names of the members' nodes.
@@ -25,9 +26,8 @@ pub(super) enum EntryState {
     TooFewMembers,
 }
 
-/// `names` are the barrier's children. `ready` is the `czxid` of the `ready` node, if that exists.
-/// It must be read after the names. If the two then disagree, the version that came with the names
-/// is outdated, so a write based on them fails.
+/// `own` is the name of the member's node, and `names` are the barrier's children. `ready` is the
+/// `czxid` of the `ready` node, if that exists.
 pub(super) fn entry_state<'a>(
     own: &str,
     own_czxid: Zxid,

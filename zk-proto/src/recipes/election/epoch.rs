@@ -1,9 +1,9 @@
-//! Epochs: consecutive numbers for the *terms* of an election, each one leader's time in office.
+//! Numbers the *terms* of an election 1, 2, 3 and so on. A term is one leader's time in office, and
+//! its number is its *epoch*.
 //!
-//! [Fencing tokens](Term::fencing_token) increase, but are not consecutive. So a separate node
-//! stores the latest epoch and the token of its term, as text: `7 4294967301`. The token shows
-//! whether the epoch was already incremented for this term. A retry after a lost reply therefore
-//! does not increment it twice.
+//! A separate node stores the latest epoch and the [fencing token](Term::fencing_token) of its
+//! term, as text: `7 4294967301`. The next leader writes 8 and its own token. If the reply is lost,
+//! it reads the node again. If it finds its own token, it returns 8 instead of writing 9.
 
 use super::{Candidate, Term};
 use crate::{
