@@ -1,7 +1,8 @@
 //! Makes a producer respect the size limit of a queue.
 //!
-//! The limit counts only entries, but the queue's node may have other, *foreign* children too. A
-//! producer can wait for room in two ways:
+//! The limit counts only *entries*, the children that store items. If `/mail` has 99 entries and a
+//! *foreign* child such as `/mail/config`, a limit of 100 leaves room for one more. A producer can
+//! wait for room in two ways:
 //!
 //! * *By list:* it lists the children, which also sets a one-shot watch, and counts the entries.
 //!   This is expensive for a long queue, because each take wakes every waiting producer.
@@ -40,8 +41,8 @@ impl Store {
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let may_wait = when_full == WhenFull::Wait;
-        // The cached foreign count can be wrong either way until the next list. A producer that
-        // cannot wait does not use it, because too low a count would get its item rejected.
+        // An outdated count of foreign children can make the queue look full. That only delays a
+        // producer that waits. Any other would return `Put::Full`, so it does not use that count.
         let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if waits_by_stat {

@@ -12,8 +12,8 @@ use crate::{
     record::Acl,
 };
 
-/// Returns the ACL that the node `new` must take over from the node `old`. It is for a consumer
-/// whose queue has no ACL of its own.
+/// Returns the ACL to copy from the node at `old` to its replacement at `new`. Call it only if the
+/// queue has no ACL setting.
 ///
 /// Returns `None` if there is nothing to preserve: the client has a default ACL for `new`, `old` is
 /// gone, or the ACL of `old` gives all clients the `ADMIN` permission, and so protects nothing.

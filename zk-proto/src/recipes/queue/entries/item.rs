@@ -85,8 +85,8 @@ impl Item {
         &self.raw
     }
 
-    /// Returns the item with its version incremented. Call it after rewriting the node with the
-    /// same data, which is how a work queue counts claims.
+    /// Returns the item with its version incremented. Call it after a `set_data` has rewritten the
+    /// node with the same data.
     pub(crate) fn with_next_version(mut self) -> Self {
         self.version = self.version.wrapping_add(1);
         self

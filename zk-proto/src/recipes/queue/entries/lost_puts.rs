@@ -1,10 +1,9 @@
-//! Looks for the entry of a put whose reply was lost.
+//! Looks for the *entry* (the item's node) of a put whose reply was lost.
 //!
-//! The put searches the queue's child list for its unique name prefix. One disconnect can lose many
-//! puts, and if each of them listed a long queue, they would overload the ensemble just as it
+//! The put searches the queue's child list for its unique name prefix. Suppose that one disconnect
+//! loses the replies to 60 puts. Listing a long queue 60 times would burden the ensemble just as it
 //! recovers. But any list that was requested after the disconnect is recent enough for all of them.
-//! So the first put requests the list, and the others find that request in a [`Registry`] (a
-//! per-client table, keyed by path), and share its result.
+//! So the first put requests the list, and the others share the result.
 
 use std::sync::Arc;
 
@@ -21,13 +20,13 @@ use crate::{
     request::Children,
 };
 
-/// A request for the queue's child list, which several lost puts share.
+/// A request for the queue's child list. Other puts find it in the client's [`Registry`], under the
+/// queue's path.
 #[derive(Clone)]
-struct SharedList {
+struct ListRequest {
     /// The client's session when the list was requested.
     session: Option<SessionId>,
-    /// Taken when the list was requested. If a new mark equals it, no connection was lost since
-    /// then, so the list is newer than every lost put.
+    /// Records how many connections the client had lost when the list was requested.
     disconnect_mark: LateWriteTracker,
     /// When the last put drops this, the request is cancelled.
     children: Arc<Subscription<ListResult>>,
@@ -55,13 +54,13 @@ impl Store {
     }
 
     /// Returns the request that another put has made since the last disconnect, or starts one.
-    fn list_since_last_disconnect(&self) -> SharedList {
+    fn list_since_last_disconnect(&self) -> ListRequest {
         let session = self.client.session();
-        // Nothing is written here: the tracker serves only to detect a disconnect.
+        // No write is tracked here. Two trackers are equal if no connection was lost between them.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
-        Registry::<SharedList>::at(&self.client, &self.path)
+        Registry::<ListRequest>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
-            .unwrap_or_else(|| SharedList { session, disconnect_mark, children: Arc::new(self.spawn_list()) })
+            .unwrap_or_else(|| ListRequest { session, disconnect_mark, children: Arc::new(self.spawn_list()) })
     }
 
     /// Lists the entries after a `sync`, in a background task. If one of the puts made the request

@@ -1,4 +1,7 @@
 //! Formats, parses and sorts the names of a queue's *entries*, the nodes that store its items.
+//!
+//! Each library has its own format. For priority 5 and sequence number 7, kazoo writes
+//! `entry-005-0000000007`. Entries sort by priority or due time, and then by sequence number.
 
 use std::borrow::Cow;
 
@@ -87,8 +90,7 @@ impl NameFormat {
         }
     }
 
-    /// Returns the mode of the parents of the entries and of the *claims*, the ephemeral nodes with
-    /// which workers reserve entries.
+    /// Returns the create mode for the queue's parent nodes.
     ///
     /// The server deletes an empty container, and sequence numbers then restart at zero. Without a
     /// UUID, names would repeat: a consumer that is about to take an entry could take a new entry
@@ -166,9 +168,10 @@ impl Entry<'_> {
         self.number
     }
 
-    /// Returns the rank, then the sequence number. That can wrap, so it is given as a distance from
-    /// `reference`: any entry's number, but the same for all keys that are compared.
-    /// Numbers just past the wrap count as `i32::MAX`.
+    /// Returns the key by which entries sort: the rank, then the sequence number.
+    ///
+    /// Sequence numbers can wrap, so the key holds the distance from `reference` instead. That may
+    /// be any entry's number, but must be the same for all keys that are compared.
     pub(crate) fn sort_key(&self, reference: Option<Number>) -> (i64, i32) {
         (self.rank(), reference.map_or(0, |reference| self.number.offset_from(reference)))
     }

@@ -1,8 +1,12 @@
 //! Returns an item to its queue after a cancelled take has deleted its *entry* (the item's node).
 //!
-//! The take's transaction also creates a [receipt](super::receipt) node. If that exists, the entry
-//! is recreated under its old name, and so keeps its place. If the queue's node was recreated
-//! meanwhile, that name may be taken, and the entry gets a new sequence number.
+//! Suppose that a take sends the delete of `qn-0000000007`, and is dropped before the reply. No
+//! consumer would get that item. But the same transaction creates an ephemeral node, the
+//! [receipt](super::receipt). If the receipt exists, the delete was applied, and this file creates
+//! `qn-0000000007` again. The item thus keeps its place.
+//!
+//! If the queue's node was recreated meanwhile, another entry may have that name. The item then
+//! gets a new sequence number.
 
 use std::sync::Arc;
 
@@ -28,7 +32,7 @@ const MAX_SKIPPED_NUMBERS: usize = 16;
 #[derive(Clone, Debug)]
 pub(crate) struct DeletedEntry {
     pub(crate) path: String,
-    /// The prefix for a new sequential node, used if `path` is taken.
+    /// The prefix for a new sequential node, used if `path` is occupied.
     pub(crate) fallback_prefix: String,
     /// The mode of the queue's node, if that has to be created again.
     pub(crate) parent_mode: CreateMode,

@@ -1,15 +1,13 @@
 //! Receipts: nodes that prove that a transaction was applied.
 //!
-//! When the reply to a transaction is lost, the queue does not show whether the transaction was
-//! applied: any consumer may have taken a missing entry. So such a transaction also creates a
-//! receipt, a node with a unique name. The receipt is ephemeral, so the server deletes it even if
-//! the client dies.
+//! Suppose that the reply to a put is lost, and the item is not in the queue. Either the put was
+//! not applied, or a consumer has taken the item. To tell which, the put's transaction also creates
+//! a receipt: an ephemeral node with a unique name. Takes do the same.
 //!
 //! A stalled server may still deliver the lost transaction after the client has resent it. That
 //! *late copy* fails with `NodeExists` as long as the receipt exists.
 //!
-//! A [`Receipt`] value is a guard that deletes this node in the background. If a take is cancelled
-//! after it has deleted an *entry* (the node of an item), the guard also recreates the entry.
+//! A [`Receipt`] value is a guard that deletes the node in the background.
 
 use super::put_back::{DeletedEntry, PutBack};
 use crate::{
@@ -31,8 +29,8 @@ pub(crate) enum OnDrop {
     /// Nothing: the receipt was not created, or was deleted with its session.
     Nothing,
     Delete,
-    /// If the receipt exists, the transaction has deleted an entry that no consumer got. The entry
-    /// is recreated, and the receipt deleted.
+    /// For a cancelled take. If the receipt exists, the take has deleted an item that no consumer
+    /// got. The item is recreated, and the receipt deleted.
     PutBack(DeletedEntry),
 }
 
@@ -95,19 +93,18 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // If the transaction is still in flight, it is not yet known whether it can arrive late. So
-        // `RemoveWithLateCopy` checks that after the removal, and repeats the removal if needed.
+        // A late copy may create the receipt after the cleanup below has run. `RemoveWithLateCopy`
+        // then repeats the cleanup.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // If a late copy is already expected, keep the receipt so that the copy fails.
+                // If a late copy may arrive, the delete waits, so that the copy fails.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 let removal = RemoveWithLateCopy::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
-                // This job deletes the receipt and recreates the entry. It starts at once: until it
-                // has run, no consumer can get the item.
+                // Start at once: no consumer can get the item until it is put back.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 remove_in_background(client, session, RemoveWithLateCopy::new(put_back, self.tracker));
             }

@@ -1,4 +1,8 @@
-//! Picks entries (item nodes) from the cached child list of a long queue.
+//! Chooses the next *entry* (an item's node) to take from the cached child list of a long queue.
+//!
+//! Several tasks can share that list. If it is A, B, C and two tasks both chose A, one delete would
+//! fail. So choosing A removes it from the list, and the second task gets B. If the first task is
+//! cancelled, A returns to the list.
 
 use std::{sync::Arc, task::Wake, time::Duration};
 
@@ -18,15 +22,14 @@ pub(crate) enum Choice {
     /// No entry is due yet.
     NotDue {
         until_due: Duration,
-        /// The argument for [`ListCache::wait_for_insertion`].
+        /// The insertion count so far, for [`ListCache::wait_for_insertion`].
         insertions: u64,
     },
     Entry(ChosenEntry),
 }
 
-/// An entry that a task is about to take. It is removed from the cached list meanwhile, so other
-/// tasks of this client do not choose it. Dropping this inserts the entry again, unless it is
-/// [marked as gone](Self::mark_gone).
+/// An entry that a task is about to take. Dropping this returns the entry to the cached list,
+/// unless it is [marked as gone](Self::mark_gone).
 #[derive(Debug)]
 pub(crate) struct ChosenEntry {
     list_cache: Arc<ListCache>,
@@ -49,7 +52,7 @@ impl Store {
     /// least 1) entries that are due, so that consumers collide less often. `until_due` returns an
     /// entry's remaining delay, which is always zero except in a delay queue.
     pub(crate) fn choose_from_cached_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
-        // Drawing takes the client's lock, so do it before `with_list` takes the list's.
+        // `random_below` locks the client, so call it before `with_list` locks the list.
         let random = random_below(&self.client, among);
         let delay_of =
             |key: &EntryKey| self.name_format.parse(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));

@@ -38,9 +38,8 @@ use crate::{
     },
 };
 
-/// The interval at which a background task drops the cached list if no take has used it since the
-/// previous check. It is longer than the time between two takes of a busy consumer, and short
-/// enough that an idle consumer soon stops receiving an event for each change.
+/// How often the background task checks whether the list is still used. This is longer than the
+/// time between two takes of a busy consumer, but an idle consumer soon stops receiving events.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Store {
@@ -125,7 +124,6 @@ impl Store {
         let listed_cversion = list.expected_cversion;
 
         let mut state = self.list_cache.lock();
-        // Entries chosen from an earlier list must not be mistaken for this one's.
         state.last_generation += 1;
         list.generation = state.last_generation;
         // A concurrent take may have installed a list meanwhile.
@@ -146,10 +144,11 @@ impl Store {
     /// Applies the events that have arrived while the list was being started, but leaves them out
     /// of `expected_cversion`, which each event normally increments.
     ///
-    /// The watch was set before the listing, so each of these events may be older or newer than the
-    /// listing. Applying an older event does no harm. But `listed_cversion` already includes it,
-    /// and counting it twice would hide a missed event later. A newer event is applied and not
-    /// counted: at worst, the background task drops a correct list, and the next take lists again.
+    /// The watch was set before the listing, so `listed_cversion` may already include an event's
+    /// change. Counting that change twice would hide a missed event later.
+    ///
+    /// If the change came after the listing, `expected_cversion` is now too low. At worst, the
+    /// background task then drops a correct list, and the next take lists again.
     fn apply_early_events(&self, listed_cversion: i32) {
         // `with_list` applies and counts all pending events before it calls the closure.
         self.list_cache.with_list(|list| list.expected_cversion = listed_cversion);

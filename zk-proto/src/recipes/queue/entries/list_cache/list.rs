@@ -1,4 +1,8 @@
-//! The sorted entries (item nodes) of a queue, updated from the events of a recursive watch.
+//! A sorted copy of a queue's child list, updated from the events of a recursive watch.
+//!
+//! An *entry* is a child that stores an item. `NodeCreated` for `/mail/qn-0000000007` inserts that
+//! entry, and `NodeDeleted` removes it. If events may have been missed, the copy reports that it is
+//! outdated, and the caller drops it.
 
 use std::{
     collections::BTreeSet,
@@ -39,7 +43,7 @@ pub(super) struct CachedList {
     pub(super) entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
     by_id: BTreeSet<(Arc<str>, EntryKey)>,
-    /// Counts insertions since the listing. A waiting `take` call watches it for a change.
+    /// Counts insertions since the listing. A take can wait for this to change.
     pub(super) insertions: u64,
     /// The `cversion` of the queue's node when it was listed, plus one for each event about a child
     /// since. A higher `cversion` on the server means that an event is missing.

@@ -1,10 +1,9 @@
 //! Caches the child list of a long queue from one take to the next.
 //!
-//! The longer a queue is, the more each listing costs the server and the client. So a client that
-//! takes repeatedly from a long queue lists it once, and a recursive watch reports each entry that
-//! is added or removed. The server sends an event before any reply that shows the change. After a
-//! reply, the cached list is therefore as current as a child list that was requested at the same
-//! time.
+//! Listing 10,000 *entries* (the nodes of items) to take one is expensive. So the client lists a
+//! long queue once, and a recursive watch reports each entry that is added or removed. The server
+//! sends an event before any reply that shows the change, so the cached list is as current as the
+//! latest reply.
 //!
 //! A short queue is listed for each take, which is cheap and needs no watch events. Servers before
 //! 3.6 have no recursive watches, so there every take lists the queue.
@@ -25,7 +24,7 @@ use std::{
 use self::list::{CachedList, Freshness};
 use crate::{SessionId, recipes::support::wakers::Wakers, record::Stat};
 
-/// The default of `keep_list_above`: the client keeps the list of a queue with more entries.
+/// By default, the client caches the list of a queue with more entries than this.
 pub(crate) const DEFAULT_KEEP_LIST_ABOVE: usize = 100;
 
 /// The cached list of a queue's entries, if there is one. Clones of a queue share it.
@@ -44,7 +43,7 @@ struct State {
     /// The session whose server has turned out not to support recursive watches.
     session_without_recursive_watches: Option<SessionId>,
     list: Option<CachedList>,
-    /// Numbers the lists, so that an entry chosen from one is not put back into a newer one.
+    /// The `generation` of the newest list. Each new list gets the next number.
     last_generation: u64,
     /// Whether the background task that drops an unused list is running.
     has_background_task: bool,
@@ -60,7 +59,7 @@ impl ListCache {
         self.lock().was_long = entries > keep_list_above;
     }
 
-    /// Returns whether the next take in this session begins to keep a list.
+    /// Returns whether the next take in this session starts a cached list.
     pub(crate) fn will_start_caching(&self, session: SessionId) -> bool {
         let state = self.lock();
         state.was_long && state.session_without_recursive_watches != Some(session)

@@ -4,8 +4,7 @@
 //! client's own, and contain a UUID. `Simple` is that of ZooKeeper's own recipe, `Kazoo` that of
 //! the Python client, and the others are Curator's.
 //!
-//! A name ends with the server's ten-digit sequence number. Before that, it may have a `Label`: an
-//! id, or a `Rank`, which is a priority or (for `Delay`) a time in hexadecimal milliseconds.
+//! In `entry-005-0000000007`, 7 is the sequence number, and the priority 5 is `Label::Rank(5)`.
 //!
 //! Native and Curator priorities must sort as text. So they have a sign digit (0 if negative,
 //! otherwise 1) and eight hex digits in two's complement: -1 is `0FFFFFFFF`, and 5 is `100000005`.
