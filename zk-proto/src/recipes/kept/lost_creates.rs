@@ -76,8 +76,7 @@ impl StepContext {
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         // Record the create before sending it, so that it is remembered even if this future is
-        // dropped. `with_late_write_tracker` does not fit, because the cleanup comes only later, in
-        // `sweep_late_creates`.
+        // dropped.
         let tracker = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { tracker, data: data.clone() });
         let result = create.await;
@@ -100,9 +99,9 @@ impl StepContext {
     /// deletes its node if it appears.
     pub(super) fn sweep_late_creates(&self, naming: Naming) {
         let lost = match naming {
-            // This sweep skips the path of the kept node. Once that node and its parent are
-            // deleted, the numbers restart, and a late create can get exactly that path. So keep
-            // the creates for another sweep when the node is removed.
+            // Suppose `except` is `worker-0000000000`. If that node and its parent are deleted, the
+            // numbers restart, and a late create can get the same name. This sweep would skip it.
+            // So remember the creates for a second sweep, when the kept node is removed.
             Naming::Sequential { except: Some(_) } => self.spec.lost_creates.lock().clone(),
             Naming::Sequential { except: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
         };

@@ -115,10 +115,11 @@ fn initial_state(
     mut status: LockStatus,
     policy: AfterPresumedLoss,
 ) -> (SharedState, Option<OwnWatch>) {
-    // Replies *confirm* that the session is alive. After too long without one, it may have expired.
+    // A *lapse* means that no reply has confirmed the session for so long that it may have expired.
+    // This looks for one as of the driver's last run.
     let may_have_expired = own.client().is_confirmation_too_old();
-    // Such a gap is a *lapse*. The check above uses the time of the driver's last run. This call
-    // checks again with the runtime's clock, and records any lapse for guards to report as a loss.
+    // Time has passed since that run, so look again with the runtime's clock. Guards report a lapse
+    // that is recorded here as a loss.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     let is_disconnected = validity.connection.is_none();
@@ -144,8 +145,8 @@ fn initial_state(
         is_abandoned: false,
         loss_reported: LossReported::default(),
         deleter: None,
-        // Left to the task even if `status` is `InDoubt`: when it sets this flag, it also wakes
-        // this client's waiting acquires, so that they can warn if the guard blocks them.
+        // False even if `status` is `InDoubt`. The task must set this flag, because it also wakes
+        // the client's waiting acquires. They then warn if this guard blocks them.
         has_ever_been_in_doubt: false,
         has_warned_of_blocking: false,
         work: WorkState::default(),

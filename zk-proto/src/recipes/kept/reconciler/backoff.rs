@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::{Phase, Reconciler};
 use crate::recipes::support::retry::backoff::jittered;
 
-/// The longest delay that is skipped, so that an occasional repair is immediate. Delays double from
-/// 100 ms, so the third repair in a row is the first to wait.
-const SKIPPED_DELAY: Duration = Duration::from_millis(200);
+/// Short delays are skipped, so that an occasional repair is immediate. Delays double from 100 ms,
+/// so the third repair in a row is the first to wait.
+const MAX_SKIPPED_DELAY: Duration = Duration::from_millis(200);
 
 impl Reconciler {
     /// Runs `repair` now, or starts a delay if repairs are too frequent.
@@ -22,18 +22,17 @@ impl Reconciler {
         }
         // The delays start over after a quiet period.
         let delay = self.backoff.next_delay(self.client.driver_time());
-        if delay <= SKIPPED_DELAY {
+        if delay <= MAX_SKIPPED_DELAY {
             return repair(self);
         }
         let sleep = self.client.sleep(jittered(&self.client, delay));
         self.back_off(Phase::BackingOff(sleep));
     }
 
-    /// Starts a delay: `BackingOff` before a repair, or `Refused` after a server error.
-    ///
-    /// The application's `retry` ends either delay. Its `set_data`, which raises `generation`, ends
-    /// only `Refused`. Calls made before the delay must not end it, so they are marked as handled.
+    /// Enters `phase`, which holds the timer of a delay.
     pub(super) fn back_off(&mut self, phase: Phase) {
+        // `generation` counts the caller's data changes, and `retry_requests` its calls of `retry`.
+        // A new call can end the delay early. Earlier calls must not, so mark them as handled.
         let status = self.status.get();
         self.handled_generation = status.generation;
         self.handled_retry_requests = status.retry_requests;

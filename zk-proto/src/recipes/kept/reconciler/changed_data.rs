@@ -1,9 +1,10 @@
-//! Handles data that another client may have written to a `KeptNode`. Depending on [`OnChange`],
-//! the node's background task overwrites that data, or adopts it as the desired data.
+//! Handles data that another client may have written to a `KeptNode`.
 //!
-//! The desired data has a `generation`, which increases whenever the caller sets new data.
-//! `handled_generation` is the latest one that the task has seen, and `known_data` says which one
-//! the node last had.
+//! Suppose the caller wants `a`, and a read returns `b`. Depending on [`OnChange`], the node's
+//! background task writes `a` again, or accepts `b` as the desired data.
+//!
+//! Each new value from the caller gets the next *generation* number. `known_data` says which
+//! generation the node last had.
 
 use bytes::Bytes;
 
@@ -12,8 +13,8 @@ use crate::{recipes::kept::OnChange, record::Stat};
 
 impl Reconciler {
     /// Handles the `data` and `stat` that a read of the node has returned.
-    pub(super) fn adopt_or_overwrite(&mut self, data: Bytes, stat: Stat) {
-        // This also updates `handled_generation`, which `accepts_changes` uses.
+    pub(super) fn accept_or_overwrite(&mut self, data: Bytes, stat: Stat) {
+        // This also stores the latest generation in `handled_generation`, for `accepts_changes`.
         let desired = self.take_desired_data();
         self.last_stat = Some(stat);
         let differs = data != desired.data;
@@ -25,29 +26,29 @@ impl Reconciler {
         }
         self.known_data = Some(KnownData { generation: desired.generation, mzxid: stat.mzxid });
         if differs {
-            self.adopt(data, desired.generation);
+            self.accept(data, desired.generation);
         }
         // Reports the node as up to date, or writes data that the caller has set meanwhile.
         self.act_on_last_stat();
     }
 
-    /// Returns whether to adopt data that another client has written. This needs
+    /// Returns whether to accept data that another client has written. This needs
     /// `OnChange::Accept`, and the caller's latest data must already have been written. Otherwise
-    /// adopting would discard that data.
+    /// accepting would discard that data.
     pub(super) fn accepts_changes(&self) -> bool {
         self.spec.on_change == OnChange::Accept
             && self.known_data.is_some_and(|known| known.generation == self.handled_generation)
     }
 
     /// Makes `data` the desired data, unless the caller has set new data since `generation`.
-    fn adopt(&self, data: Bytes, generation: u64) {
+    fn accept(&self, data: Bytes, generation: u64) {
         self.status.update(|status| {
-            let is_adopted = status.generation == generation;
-            if is_adopted {
+            let is_accepted = status.generation == generation;
+            if is_accepted {
                 status.data = data;
             }
             // Whether to wake the readers of the status.
-            is_adopted
+            is_accepted
         });
     }
 }

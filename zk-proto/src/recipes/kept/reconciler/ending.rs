@@ -1,12 +1,11 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
 //!
-//! The [`Reconciler`] is the task that has kept the node so far. It runs one *step* at a time, such
-//! as a create or a check. How it removes the node depends on how far the create has got:
+//! The [`Reconciler`] is the task that has kept the node so far. It may be in the middle of a
+//! *step*, such as a create. For example, it has sent a sequential create for `/workers/w-`, and
+//! needs the reply to learn that the node to delete is `/workers/w-0000000007`.
 //!
-//! * If the node may exist, it deletes the node.
-//! * If a sequential create has no reply yet, it first has to learn the node's number.
-//! * If there is no node, a stalled server may still apply a create that got no reply. A background
-//!   sweep deletes the node if it appears.
+//! Even if there is no node now, a stalled server may still apply a create whose reply was lost.
+//! The client then deletes that node in the background.
 
 use super::{Effect, Phase, Reconciler, StepKind};
 use crate::{
@@ -25,8 +24,7 @@ impl Reconciler {
             self.wait_for_sequence_number().await;
         }
         if self.is_refused_without_node() {
-            // Skip the needless delete: it could be refused too, as by a read-only server. The
-            // sweep does nothing unless an earlier create got no reply.
+            // Skip the needless delete, which the server might refuse too.
             if let Some(session) = self.session {
                 self.delete_if_created_late(session);
             }
@@ -79,7 +77,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // Without a path, the node can have any number. `except` would spare a node still in use.
+        // Without a path, the node can have any sequence number.
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);
     }

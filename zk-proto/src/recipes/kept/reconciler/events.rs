@@ -37,7 +37,7 @@ pub(super) enum Event {
 
 impl Reconciler {
     pub(super) async fn next_event(&mut self, states: &mut States) -> Event {
-        let handled_data = self.handled_generation;
+        let handled_generation = self.handled_generation;
         let handled_retries = self.handled_retry_requests;
         let wants_data = matches!(self.phase, Phase::Watching | Phase::Refused(_));
         let wants_retries = wants_data || matches!(self.phase, Phase::BackingOff(_));
@@ -45,7 +45,7 @@ impl Reconciler {
             if let Some(reason) = status.ending {
                 return Some(Event::Stop(reason));
             }
-            let has_new_data = wants_data && status.generation != handled_data;
+            let has_new_data = wants_data && status.generation != handled_generation;
             let has_retry_request = wants_retries && status.retry_requests != handled_retries;
             (has_new_data || has_retry_request).then_some(Event::CallerRequest)
         });

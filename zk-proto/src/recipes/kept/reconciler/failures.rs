@@ -1,8 +1,8 @@
 //! Error handling for the task that keeps a [`KeptNode`](crate::recipes::KeptNode) in existence.
 //!
-//! The task works in [steps](crate::recipes::kept::steps). A step is a request such as a create,
-//! usually pipelined with a *check*: an `exists` whose result is stored in `last_stat`. A *touch*
-//! renews a TTL, and a *takeover* replaces another owner's node.
+//! The task works in [steps](crate::recipes::kept::steps). A typical step pipelines a write with an
+//! `exists`, called the *check*. Suppose a create fails with `NodeExists`. The check has returned
+//! the `Stat` of the existing node, so the task can choose its next step at once.
 //!
 //! | why the step failed | what the task does |
 //! |---|---|
@@ -34,8 +34,8 @@ pub(super) enum LastStat {
 
 impl Reconciler {
     pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
-        // If the reply to a sequential create is lost, the step searches for the node. It fails as
-        // `FindSequential` only if that search fails too, so the node may or may not exist.
+        // `FindSequential` searches for the node of a sequential create whose reply was lost. If
+        // that search has failed, the node may or may not exist.
         self.may_exist_at_unknown_path = step == StepKind::FindSequential;
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
@@ -56,7 +56,7 @@ impl Reconciler {
 
     fn handle_lost_reply(&mut self, step: StepKind, freshness: LastStat) {
         if step == StepKind::Touch && freshness == LastStat::Stale {
-            // A touch is safe to resend, so the missing check need not be repeated first.
+            // A touch only renews the node's TTL, so it is safe to resend without a check.
             return self.start(StepContext::touch);
         }
         // Only the node can show whether the request was applied.
@@ -75,8 +75,7 @@ impl Reconciler {
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
             }
-            // Adopting another client's data (`accepts_changes`) needs the read. Restoring the
-            // task's own data does not.
+            // The task would overwrite different data anyway, so it can do without the read.
             (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(error) => self.fail_and_stop(error),
@@ -122,10 +121,10 @@ impl Reconciler {
     }
 
     /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
-    pub(super) fn refuse_foreign_node(&mut self) {
+    pub(super) fn fail_on_foreign_node(&mut self) {
         self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
-        // Drop the watch, unless a stalled server may still apply an earlier create of this task.
-        // That create succeeds if the other node is deleted first, and the task must notice it.
+        // Drop the watch, with one exception. If an earlier create got no reply, a stalled server
+        // may still apply it after the other node is deleted. The watch must report that.
         match self.spec.lost_creates.oldest_tracker() {
             Some(lost_create) => lost_create.clear_unless_may_be_late(&self.client, &mut self.watcher),
             None => self.watcher = None,

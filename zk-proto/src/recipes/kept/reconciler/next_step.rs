@@ -12,8 +12,7 @@ impl Reconciler {
     /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
-        // The generation increases whenever the caller sets new data. This call copies the data,
-        // and marks its generation as handled.
+        // The generation increases whenever the caller sets new data.
         let generation = self.take_desired_data().generation;
         let Some(stat) = self.last_stat else { return self.recreate() };
         let view = LocalView {
@@ -28,8 +27,8 @@ impl Reconciler {
             // Only for a missing node, which was handled above.
             Action::Create => self.recreate(),
             Action::UpToDate => {
-                // The flag lets a delayed repair, such as recreating the node, run at once. That
-                // repair is no longer needed, and a later one must wait for its own delay.
+                // The task may have waited to repair the node, which is now unnecessary. That wait
+                // must not count for a later repair.
                 self.has_backed_off = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
@@ -43,7 +42,7 @@ impl Reconciler {
                 self.publish_present(stat);
                 self.start_write(stat);
             }
-            // Below, the node has the wrong owner. For another client's node, `on_foreign` decides.
+            // In the remaining cases, the node has the wrong owner or mode.
             Action::TakeOver => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
             // The parent was recreated, so its sequence numbers restarted, and another client got
             // this node's number. Forget the path, and create a node with a new number.
@@ -55,7 +54,7 @@ impl Reconciler {
                 self.publish(KeptState::Blocked { owner: stat.ephemeral_owner });
                 self.phase = Phase::Watching;
             }
-            Action::Refuse => self.refuse_foreign_node(),
+            Action::Refuse => self.fail_on_foreign_node(),
         }
     }
 

@@ -1,10 +1,8 @@
-//! Records what the background task of a `KeptNode` has learned from one step, and continues.
+//! Records the replies that the background task of a `KeptNode` has received, and continues.
 //!
-//! The task works in *steps*: it creates, writes or reads the node, or renews its TTL. Most creates
-//! and writes are pipelined with a *check*, which is an `exists` that sets a watch.
-//!
-//! Each time the caller sets new data, the `generation` grows. `known_data` says which generation
-//! the node has, and is `None` if the task cannot tell.
+//! The task works in *steps*. For example, one step pipelines a `setData` with an `exists` that
+//! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
+//! check. If they agree, the node still has the data that was written.
 
 use super::{Effect, KeptMode, KnownData, Outcome, Reconciler, StepKind, failures::LastStat};
 use crate::{Zxid, client::Error};
@@ -17,7 +15,6 @@ impl Reconciler {
         // When the caller removes the `KeptNode`, this flag says whether there may be a node to
         // delete. To be safe, any write counts, and so does any node that a check sees.
         self.may_own_node |= effect.may_have_written();
-        // Tells `handle_failure` whether it can use `last_stat` without another check.
         let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
         let mut check_error = None;
         match check {
@@ -40,12 +37,13 @@ impl Reconciler {
             Effect::SequentialCreated { path, stat, generation } => {
                 self.path = Some(path.into());
                 self.may_exist_at_unknown_path = false;
-                // No `generation` if the reply was lost, and a search found the node.
+                // `generation` identifies the data that was written. It is unknown if a search has
+                // found the node after a lost reply.
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
                 // Only now is there a path to watch.
                 self.start_check();
             }
-            Effect::Read { data, stat } => self.adopt_or_overwrite(data, stat),
+            Effect::Read { data, stat } => self.accept_or_overwrite(data, stat),
             Effect::Touched => {
                 self.schedule_ttl_renewal();
                 self.act_on_last_stat();
@@ -62,6 +60,7 @@ impl Reconciler {
         }
     }
 
+    /// Records which of the caller's values the node has. `generation` numbers those values.
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
         // Servers before 3.9 do not return the `Stat` of a node that a multi creates. Use
         // the check's `mzxid` instead, if version 0 shows that nothing was written since.

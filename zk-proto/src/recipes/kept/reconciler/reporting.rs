@@ -14,13 +14,13 @@ use crate::{
 
 /// After this many session timeouts, the other node's owner is probably alive. The node of a
 /// crashed process disappears within that process's session timeout plus one server tick.
-const BLOCKED_TIMEOUTS: u32 = 2;
+const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 
 /// What `logged_error` holds once a blocked path has been logged.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
-    /// Publishes `state` without confirming any generation of the caller's data.
+    /// Publishes `state`. A present node is reported with `is_current: false`.
     pub(super) fn publish(&self, state: KeptState) {
         self.status.update(|status| status.publish(state, None));
     }
@@ -81,7 +81,7 @@ impl Reconciler {
             return;
         };
         if self.blocked_timer.is_none() {
-            self.blocked_timer = Some(self.client.sleep(timeout * BLOCKED_TIMEOUTS));
+            self.blocked_timer = Some(self.client.sleep(timeout * SESSION_TIMEOUTS_BEFORE_WARNING));
         }
     }
 

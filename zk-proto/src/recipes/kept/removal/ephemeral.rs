@@ -1,5 +1,8 @@
-//! The cleanup job that deletes an ephemeral `KeptNode`. A stalled server may still apply a create
-//! whose reply was lost, so the job ends by starting a background *sweep* for such nodes.
+//! Deletes an ephemeral `KeptNode`. A background task retries if an attempt fails.
+//!
+//! Suppose a create of `/workers/a` lost its reply. A stalled server may apply it after the delete,
+//! and so bring the node back. The removal therefore ends with `sweep_late_creates`, which deletes
+//! such a node in the background.
 
 use super::{KnownPath, LateWriteTracker, StepContext};
 use crate::{
@@ -18,7 +21,7 @@ pub(super) struct NodeToRemove {
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
-    /// Knows how long a stalled server may still apply a lost delete of this job. Such a delete
+    /// Knows how long a stalled server may still apply a delete that got no reply. Such a delete
     /// would remove the next node at this path.
     tracker: LateWriteTracker,
 }
@@ -56,9 +59,8 @@ impl Removable for NodeToRemove {
     }
 }
 
-/// However the job ends, records that a recipe created a node at this exact path, no later than
-/// `last_zxid`. If the servers are restored from a backup that contains the node, the client
-/// recognizes it by this record, and deletes it again.
+/// The servers may later be restored from a backup that contains the node. So the client records
+/// the path and the range of possible `czxid`s, to recognize the node and delete it again.
 impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
