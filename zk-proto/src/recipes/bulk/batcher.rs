@@ -107,8 +107,8 @@ impl WriteBatcher {
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
-        // Wait until the queue has room for a copy of the operation. Its size in a server's log is
-        // the estimate, without what the copy lacks: chroot, default ACL and auth identities.
+        // Wait until the queue has room for a copy of the operation. The copy is about as large as
+        // the operation in a server's log, not counting chroot, default ACL and auth identities.
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
         let id = self.queue.with(|queue| queue.push(bytes));
         let _guard = RemoveOnDrop { batcher: self, id };

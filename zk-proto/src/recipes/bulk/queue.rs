@@ -26,7 +26,7 @@ const MAX_ADMITTED_BYTES: usize = 2 << 20;
 /// One failing write fails its whole transaction, which costs the other callers a round trip. So
 /// this many later batches are sent as single requests. Even if a caller keeps failing, at most
 /// one round trip in five is wasted.
-const UNCOMBINED_BATCHES: u32 = 4;
+const SINGLE_REQUEST_BATCHES: u32 = 4;
 
 /// Increases with each write.
 pub(super) type WriteId = u64;
@@ -40,7 +40,7 @@ pub(super) struct WriteQueue {
     admitted_bytes: usize,
     latest_batch: Vec<WriteId>,
     next_to_batch: WriteId,
-    uncombined_batches_left: u32,
+    single_request_batches_left: u32,
     sender: SenderState,
     /// Wakers to call when the lock is released.
     pub(super) to_wake: Vec<Waker>,
@@ -169,15 +169,15 @@ impl WriteQueue {
     }
 
     pub(super) fn send_mode(&self) -> SendMode {
-        if self.uncombined_batches_left == 0 { SendMode::TransactionFirst } else { SendMode::SingleRequests }
+        if self.single_request_batches_left == 0 { SendMode::TransactionFirst } else { SendMode::SingleRequests }
     }
 
     /// Passes the results of the latest batch to its callers.
     pub(super) fn set_results(&mut self, results: Vec<Outcome>) {
-        self.uncombined_batches_left = self.uncombined_batches_left.saturating_sub(1);
+        self.single_request_batches_left = self.single_request_batches_left.saturating_sub(1);
         for (id, result) in self.latest_batch.iter().zip(results) {
             if result.as_ref().is_err_and(may_be_caused_by_one_op) {
-                self.uncombined_batches_left = UNCOMBINED_BATCHES;
+                self.single_request_batches_left = SINGLE_REQUEST_BATCHES;
             }
             if let Some(write) = self.writes.get_mut(id) {
                 write.result = Some(result);

@@ -30,9 +30,9 @@ impl<T> Default for Decoded<T> {
 impl<T: Clone> Decoded<T> {
     /// Returns the values of a view.
     ///
-    /// `decode` gets a child's name, its node, and the previous value for that name. A rebuild also
-    /// passes unchanged nodes, so a value that records its node's state can be reused. If `decode`
-    /// returns `None`, the child is left out.
+    /// `decode` gets a child's name, its node, and the previous value for that name. If it returns
+    /// `None`, the child is left out. When the changes are unknown, it is called for every child,
+    /// and may return the previous value for an unchanged one.
     pub(crate) fn values(
         &self,
         cache: &ChildrenCache,

@@ -1,10 +1,8 @@
 //! Waits for the next input of a cache's background task, the [`Engine`].
 //!
-//! Several inputs can be ready at once. The order in which this module polls them is the order in
-//! which the engine applies them to its *mirror*, the in-memory copy of the nodes.
-//!
-//! The engine learns of changes from one recursive watch or, as a fallback, from one-shot watches
-//! on each node.
+//! Several inputs can be ready at once, such as a watch event for `/a` and the reply to a read of
+//! `/a`. This file decides which comes first. The engine applies them in that order to the
+//! *mirror*, its in-memory copy of the nodes.
 
 use core::{
     pin::{Pin, pin},

@@ -21,14 +21,14 @@
 //!
 //! # Resyncs and staleness
 //!
-//! A resync checks every node against the server. The mirror is *complete* when it has all the
-//! replies for its latest resync. Callers see a *view* of the mirror, which is *synced* or *stale*
-//! (possibly out of date). The engine controls staleness and resyncs separately:
+//! A *resync* checks every node against the server. After a disconnect, for example, the cache
+//! reports itself as stale until a resync has finished. That takes two calls:
 //!
-//! * `mark_view_stale` only informs callers. The view is synced again as soon as replies leave the
-//!   mirror complete. That is enough after a throttled read, for example.
-//! * `require_resync` keeps the mirror incomplete until a new resync has started and finished. That
-//!   is necessary whenever events may have been missed.
+//! `mark_view_stale` tells callers that their view of the nodes may be out of date. The mark is
+//! cleared once the mirror has the replies that it needs. This is enough after a throttled read.
+//!
+//! `require_resync` keeps the mark until a new resync has started and finished. This is necessary
+//! whenever events may have been missed.
 //!
 //! The engine uses either one recursive watch, or one-shot watches on each node. A resync starts
 //! only once the recursive watch is set, or it could miss changes. With one-shot watches, it starts
@@ -143,8 +143,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Set from a lost read until the mirror is complete. The session then also resends reads that
-    /// set a watch, and so can detect one that causes disconnects: see [`reads`].
+    /// Whether the session should also resend reads that set a watch; [`reads`] explains why. Set
+    /// when a read is lost, and cleared when the mirror has caught up.
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,

@@ -5,9 +5,10 @@
 //!
 //! # Reads that cause disconnects
 //!
-//! A reply that is too large for the network breaks the connection each time. The session detects
-//! that by counting how often it resends a read. But it normally does not resend a read that sets a
-//! watch: the mirror queues a new read, whose count starts at zero. To end that loop:
+//! Suppose that the data of `/big` is too large for the network, so each read of it causes a
+//! disconnect. The session detects such a read by counting its resends. But a read that sets a
+//! watch is normally not resent. It fails, and the mirror queues a new read, whose count starts at
+//! zero. To end that loop:
 //!
 //! 1. After a lost read, the engine sets `resend_watched_reads` until the mirror has caught up.
 //! 2. The session then resends such reads itself, and fails one that is lost too often.

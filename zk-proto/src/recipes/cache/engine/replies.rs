@@ -1,9 +1,11 @@
 //! Applies a batch of replies to the [`Mirror`], a cache's copy of the tree.
 //!
-//! Callers see the batch as one change. Afterwards the [`Engine`] schedules retries for refused
-//! reads, and may replace its one-shot watches on each node with one recursive watch on the root.
+//! After a reconnect, for example, the cache is stale and checks every node again (a *resync*). The
+//! replies arrive in batches, and callers see each batch as one change. After the last one, the
+//! cache is up to date.
 //!
-//! The mirror is *complete* once its latest *resync*, a check of every node, has all its replies.
+//! After each batch, this file also schedules retries for refused reads, and decides whether one
+//! recursive watch should replace the one-shot watches.
 
 use super::{
     Engine,
@@ -47,8 +49,8 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // A lost read sets this flag, so that the session resends reads itself and can detect
-            // one that keeps causing disconnects. All reads have now been answered, so none does.
+            // These resends serve to find a read that keeps causing disconnects. The cache has
+            // caught up, so they are no longer needed.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
@@ -159,7 +161,7 @@ impl Reply {
     }
 }
 
-/// Reports a reply to the cache's share of the request window, which depends on reply sizes.
+/// Records the size of a reply, which affects how many reads the cache may have in flight.
 fn record_reply_size(share: &mut WindowShare, answer: &Answer, keeps_data: bool) {
     match answer {
         // Count the data even if only the `Stat` was read, because the next read may fetch it.

@@ -1,11 +1,13 @@
 //! Counts a cache's *additions*: the pending reads that may add a node.
 //!
-//! If `/new` replaces `/old`, callers must not see a cache with neither. So the
-//! [removal](super::removals) of `/old` waits for the additions that are pending, such as the read
-//! of `/new`. These are *awaited*; additions that are queued later are not.
+//! Suppose that a child list shows that `/new` has replaced `/old`. The cache has yet to read
+//! `/new`, and callers must not see a cache with neither node. So the [removal](super::removals) of
+//! `/old` waits for the additions that are pending at that moment. The counts tell when that wait
+//! is over.
 //!
-//! To begin a wait without visiting each read, every addition stores a generation number. A wait
-//! advances the current generation, and all reads of older generations are awaited.
+//! Each addition stores the current `generation`, say 4. A wait advances the generation to 5. All
+//! reads with an older number are now *awaited*, without a loop over them. Later reads store 5, and
+//! do not prolong the wait.
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {

@@ -1,15 +1,14 @@
-//! Applies the results of reads to the [`Mirror`], a cache's in-memory copy of a tree.
+//! Applies the answer to a read to the [`Mirror`], a cache's in-memory copy of a tree.
 //!
-//! Replies arrive in request order, so each one replaces what is stored. That holds even if it
+//! Suppose that the cache has read `/a`. If the answer has data, the mirror stores it, and may list
+//! the children next. After `NoNode`, it removes `/a`. After `NoAuth`, it records the error. If the
+//! read was lost or throttled, it queues the read again.
+//!
+//! Answers arrive in request order, so each one replaces what is stored. That holds even if it
 //! shows an older state, because the servers may have been restored from a backup.
 //!
-//! The tree is loaded from the top: a node's data leads to a read of its child list, and the list
-//! leads to a read of each new child. A resync repeats this after events may have been missed. Its
-//! reads *block* it: the cache is stale until all of them are answered.
-//!
-//! If `/new` replaces `/old`, callers must not see a cache with neither. So while reads that may
-//! add a node are pending, the mirror [delays](super::removals) removals and hides new nodes. The
-//! last of those answers reveals both changes at once.
+//! After events may have been missed, a *resync* rereads the tree. The cache is stale until all
+//! reads of the resync are answered.
 
 use std::sync::Arc;
 
@@ -21,11 +20,10 @@ use super::{
 use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
-    /// Applies the result of a read, and then either forgets the read or queues it again.
+    /// Applies the answer to the read `pending`, and then forgets the read or queues it again.
     ///
-    /// `pending` says what was asked. Each read in flight also has a [`SentRead`], which says what
-    /// has happened since. It is *outdated* if the node may have changed. Its answer is still the
-    /// newest known state, so it is applied before the read is resent.
+    /// If the node may have changed while the read was in flight, the read is outdated. Its answer
+    /// is still the newest known state, so it is applied before the read is resent.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
@@ -49,17 +47,20 @@ impl Mirror {
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // The server is overloaded, so the cache falls behind. A blocking read marks it as
-            // stale, even if no resync was running. After a lost read, the reconnect does that.
+            // The server is overloaded, so the cache falls behind. Add the read to the latest
+            // resync, even a finished one, so that the cache is stale until the read is answered. A
+            // lost read does not need this, because the reconnect starts a new resync.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         }
-        // The step above may have reopened the resync, which delayed removals must then join.
         self.update_removals();
         // This does nothing if the read was queued above.
         self.pending_reads.requeue(pending);
     }
 
-    /// Applies the delayed removals whose wait is over.
+    /// Applies the [delayed removals](super::removals) whose wait is over.
+    ///
+    /// If `/new` replaces `/old`, callers must not see a cache with neither. So the removal of
+    /// `/old` waits for the *additions*, the pending reads that may add a node.
     fn update_removals(&mut self) {
         // A resync must not end while the cache still shows nodes that it knows are deleted.
         if !self.pending_reads.has_all_resync_replies() {
@@ -68,8 +69,8 @@ impl Mirror {
         self.advance_removals();
     }
 
-    /// Removals wait for *additions*, the reads that may add a node. This ends the wait for an
-    /// answered read. If the read must be resent, it counts as a new addition.
+    /// Stops removals from waiting for an answered read. If the read must be resent and may still
+    /// add a node, it counts as a new addition.
     fn finish_addition(&mut self, pending: &PendingRead, sent: &SentRead) {
         self.pending_reads.end_addition(pending);
         if sent.is_outdated && self.may_add_node(&pending.path, pending.read_kind) {
@@ -82,11 +83,11 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // A deletion event is queued like a read, so that no earlier reply can bring the node
-            // back. It gets `Absent` without a request. After a further event, the node may exist.
+            // This answer comes from a deletion event; no request was sent. If another event has
+            // arrived since, the node may exist again.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
-            // The cache expected no change, so it read only the `Stat`. An expectation lasts for
-            // one attempt, so if the `Stat` differs, the retry fetches the data.
+            // The cache expected no change, so it read only the `Stat`. If that differs, the resent
+            // read fetches the data.
             (Answer::Node(node), Expected::Unchanged) => {
                 self.nodes.get(&pending.path).is_some_and(|stored| stored.matches_stat(&node.stat))
             }
@@ -102,7 +103,8 @@ impl Mirror {
                 let changes_before = self.changed.len();
                 self.apply_node(path, node, sent);
                 let has_visible_change = self.changed.len() > changes_before;
-                // The new data may refer to a hidden node, so show those nodes early.
+                // New nodes are hidden from callers while a removal waits. This node's data may
+                // refer to one of them, so show them now.
                 if has_visible_change {
                     self.show_new_nodes();
                 }
@@ -140,9 +142,8 @@ impl Mirror {
 
     fn apply_absence(&mut self, path: &Arc<str>, read_kind: ReadKind, sent: &SentRead) {
         if sent.blocks_removal {
-            // The removal of `/a` was waiting for this read of its replacement `/b`, but `/b` is
-            // gone too. A `/c` may have replaced it, so let the removal wait for later reads as
-            // well.
+            // The removal of `/old` was waiting for this read of `/new`, but `/new` is gone too. A
+            // third node may have replaced it, so let the removal wait for later reads as well.
             self.pending_reads.additions.extend_wait();
         }
         self.remove_after_additions(path);

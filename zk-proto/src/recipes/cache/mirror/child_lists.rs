@@ -1,4 +1,7 @@
-//! Applies a child list to a cache: reads the new children, and removes the missing ones.
+//! Applies a `getChildren` reply to the `Mirror`, a cache's copy of a tree.
+//!
+//! If the cache holds `/a/x` and `/a/y`, and the reply lists `y` and `z`, the cache reads `/a/z`
+//! and removes `/a/x`. It first checks that `/a` itself was not deleted and recreated.
 
 use std::sync::Arc;
 
@@ -13,8 +16,8 @@ use super::{
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of `path`. `stat` is the parent's. A cache with a recursive watch may
-    /// omit `stat` to batch its reads: a `multiRead` returns child lists without a `Stat`.
+    /// Applies the child list of `path`, the reply to the read `sent`. `stat` is the parent's. It
+    /// is `None` if the read could be batched, because `multiRead` returns lists without a `Stat`.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a resync (a reread of the tree) has followed the request, another list
         // will follow. This one is still useful if its `czxid` shows whether `path` was recreated.
@@ -57,8 +60,7 @@ impl Mirror {
         let Some(stored) = self.nodes.get_mut(path) else { return };
         stored.list.mark_applied(stat, self.pending_reads.resync_id());
         if let Some(stat) = stat {
-            // The listing succeeded, so this version of the node's ACL allows reading. If a later
-            // `exists` shows another version, the cache rereads the node to test its permission.
+            // The listing succeeded, so this version of the node's ACL allows reading.
             stored.acl_version = stat.aversion;
         }
     }

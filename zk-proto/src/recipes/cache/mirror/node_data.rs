@@ -1,10 +1,11 @@
 //! Stores a node that a cache has read, and decides whether to list its children.
 //!
-//! Each *resync*, a reread of the tree, checks a child list once. Watches then keep it current. The
-//! cache's *scope* (root, depth and filters) says which nodes it reads and shows.
+//! Suppose that the data of `/a` arrives, and its `Stat` shows three children. The first time, the
+//! cache must list them. If it rereads `/a` because the data was set, it need not: a watch has kept
+//! the list current.
 //!
-//! A cache [delays removals](super::removals) while it reads new nodes, and hides those nodes
-//! meanwhile. So if `/new` replaces `/old`, callers see both changes in one step.
+//! Events can be missed, as during a disconnect. The cache then starts a *resync*, a reread of the
+//! tree, and checks each child list once more.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -25,7 +26,7 @@ impl Mirror {
             // list triggers another read of this node.
             return;
         }
-        // The node exists, so a delayed removal of its path is obsolete.
+        // The node exists. If an earlier deletion is still waiting to be applied, cancel it.
         self.removals.cancel(path);
 
         // Another `czxid` means that the node was recreated, so remove the old subtree first.
@@ -43,7 +44,9 @@ impl Mirror {
             Entry::Vacant(place) => {
                 // A node that is filtered out is still stored, as the parent of its children.
                 let mut is_visible = self.scope.shows(path);
-                // Hiding a recreated node would make a visible path disappear.
+                // If `/new` replaces `/old`, callers should see both changes at once. So a new node
+                // stays hidden while a removal waits. A recreated node is exempt, because hiding it
+                // would make a visible path disappear.
                 if is_visible && !replaces_visible_node {
                     let waits_for_removals = self.removals.hide_if_waiting(path);
                     is_visible = !waits_for_removals;
@@ -69,9 +72,8 @@ impl Mirror {
             return;
         }
         match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
-            ChildList::KeptByEvents => {}
-            // Fast path: a new node has no stored children for `apply_child_list` to remove. This
-            // reads and removes nothing, so it needs no scope check.
+            ChildList::HasRecursiveWatch => {}
+            // Fast path: a new node has no stored children for `apply_child_list` to remove.
             ChildList::Empty if is_new => {
                 // If the node may have changed since `sent`, it is reread, and that reply decides.
                 if !sent.is_outdated {
@@ -80,7 +82,7 @@ impl Mirror {
             }
             // The depth limit or the `descend` filter excludes the children.
             _ if !self.scope.includes_children_of(path) => {}
-            ChildList::UpToDate => {}
+            ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
             ChildList::NeedsRead => {
                 // The list may arrive without a `Stat`, so keep this one's child counters.
@@ -94,9 +96,9 @@ impl Mirror {
 /// What the mirror knows of the children of a node whose data it has just read.
 enum ChildList {
     /// They were listed in this resync, and the recursive watch reports each change.
-    KeptByEvents,
+    HasRecursiveWatch,
     /// They were listed in this resync, and the one-shot watch has not fired.
-    UpToDate,
+    HasOneShotWatch,
     /// The `Stat` shows none, and no request is needed to set a watch.
     Empty,
     NeedsRead,
@@ -108,7 +110,7 @@ impl ChildList {
         // A recursive watch names each created or deleted child, so one listing is enough, and the
         // `Stat` adds nothing to it.
         if is_listed && watch_mode == WatchMode::Recursive {
-            return Self::KeptByEvents;
+            return Self::HasRecursiveWatch;
         }
         if watch_mode == WatchMode::Recursive {
             return if stat.num_children == 0 { Self::Empty } else { Self::NeedsRead };
@@ -120,7 +122,7 @@ impl ChildList {
             // One-shot events name no child, so use this `Stat` as a newer, empty list.
             Self::Empty
         } else if is_listed {
-            Self::UpToDate
+            Self::HasOneShotWatch
         } else {
             Self::NeedsRead
         }

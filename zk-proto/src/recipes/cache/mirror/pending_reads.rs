@@ -1,19 +1,15 @@
 //! Tracks the reads of a cache from when they are queued until they are answered.
 //!
-//! There is at most one entry for each path and [`ReadKind`]. Scheduling a read that is in flight
-//! marks it as outdated. It is then resent once after its reply, however many events arrive.
+//! Suppose that `/a` is set ten times while a read of it is in flight. The events only mark that
+//! read as outdated, and it is resent once after its reply. So there is at most one read for each
+//! path and [`ReadKind`].
 //!
-//! A read can *block* two things:
+//! This file also records what waits for each read. After a disconnect, the cache rereads the tree
+//! (a *resync*), and is stale until those reads are answered.
 //!
-//! * A resync, which rereads the tree after events may have been missed. The cache is stale for as
-//!   long as any read blocks the resync.
-//! * The removal of a deleted node. If `/new` replaces `/old`, callers must not see a cache with
-//!   neither. So a removal waits for the reads that are already pending and may add a node. Reads
-//!   that may add a node are called [`Additions`].
-//!
-//! A read passes through `queue_*`, `take_next` when it is sent, and `take_sent` at its reply. Once
-//! the reply is applied, `end_addition` and `stop_blocking_resync` release what it blocks. It ends
-//! with `requeue` or `remove_if_done`.
+//! The removal of a node can wait too. If `/new` replaces `/old`, callers must not see a cache with
+//! neither. So `/old` stays until the *additions* are answered: the pending reads that may add a
+//! node, such as that of `/new`.
 
 use std::{fmt, sync::Arc};
 
@@ -114,9 +110,9 @@ impl PendingReads {
         if may_add_node {
             self.additions.insert(&mut entry.addition);
         }
-        // A parent must be read before its child. But children are deleted first, so `/a/b` is
-        // queued before `/a`. They are recreated parent first, so moving each to the back at its
-        // creation event restores the order.
+        // A parent must be read before its child. Deleting a tree queues `/a/b` before `/a`, which
+        // is the wrong order if both are recreated. Their creation events arrive parent first, so
+        // moving each read to the back at its event restores the order.
         if was_deleted {
             self.table.move_to_back(index);
         }
@@ -155,16 +151,15 @@ impl PendingReads {
         }
     }
 
-    /// Keeps the cache stale until all additions are read. Called when a removal's wait times out,
-    /// because callers then see neither `/old` nor `/new`.
+    /// Keeps the cache stale until all additions are answered. Called when a removal has waited too
+    /// long: the old node is then removed before its replacement is read.
     pub(super) fn block_resync_on_additions(&mut self) {
         for entry in self.table.entries().filter(|entry| entry.addition != Registration::NotAnAddition) {
             entry.block_resync(&mut self.resync_blockers);
         }
     }
 
-    /// Makes a read an addition again. Each reply calls `end_addition`, but an outdated read is
-    /// then resent, and may still add a node.
+    /// Counts an answered read as an addition again, because its resend may still add a node.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
@@ -181,9 +176,8 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. `force_request` asks the server even about a deleted node. The
-    /// server sends all events of the deleting transaction before its reply, so the cache learns of
-    /// a replacement before it removes the node.
+    /// Takes the next read to send. A read of a deleted node sends a request only if
+    /// `force_request` is set.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;

@@ -99,8 +99,7 @@ impl ReadTable {
         }
     }
 
-    /// Moves a queued read to the end. Deletions queue `/a/b` before `/a`, but if both nodes are
-    /// recreated, `/a` must be read first.
+    /// Moves a queued read to the end of the queue.
     pub(super) fn move_to_back(&mut self, index: u32) {
         if let Some(entry) = self.at(index).filter(|entry| entry.is_queued) {
             entry.stale_occurrences += 1;
