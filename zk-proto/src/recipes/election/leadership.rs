@@ -83,12 +83,13 @@ pub struct Term {
     pub(super) cursor: LossCursor,
 }
 
-/// How many of the candidate's losses of leadership the owner of a [`Term`] has seen.
-/// `Candidate::changed` compares this with the current count, to detect an interruption that is
-/// already over.
+/// Lets `Candidate::changed` notice that a [`Term`] was interrupted and has already resumed.
 ///
-/// It is atomic because `changed` advances it through a shared reference. Clones share the count,
-/// so that a loop which passes a clone each time does not get the same loss forever.
+/// The candidate counts each time that it stops leading. The cursor is the count that the program
+/// has seen. If the count is 3 and the cursor is 2, the program has missed a loss.
+///
+/// It is atomic because `changed` advances it through a shared reference. Clones share it.
+/// Otherwise a loop that passes a new clone to each call would get the same loss forever.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossCursor(Arc<AtomicU64>);
 

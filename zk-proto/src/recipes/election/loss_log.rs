@@ -56,7 +56,7 @@ impl LossLog {
     /// Returns `None` if the reader is up to date. Advances the cursor in `known`.
     pub(super) fn next_for_reader(&self, known: &Leadership, current: Leadership) -> Option<Leadership> {
         if let Leadership::Leading(known_term) = known {
-            // The cursor is an atomic, and comparisons of terms ignore it.
+            // A resumed term equals `known_term`, so only the cursor reveals the interruption.
             let has_missed_loss = known_term.cursor.advance_to(self.count);
             // The reader must never go from `Leading` to `Leading` without the loss in between.
             let leads_again = current.term().is_some_and(|term| term != known_term || has_missed_loss);

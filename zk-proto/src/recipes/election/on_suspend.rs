@@ -1,8 +1,8 @@
-//! Decides whether a candidate leads, from its `OnSuspend` policy and the status of the `LockGuard`
-//! that tracks its node.
+//! Decides how long a leader keeps leading after a disconnect.
 //!
-//! After a disconnect, the guard is `InDoubt`. Once the session may have expired, it is
-//! `Lost(Presumed)`. A *term* is one candidate's period as leader.
+//! The leader holds a ZooKeeper lock. On a disconnect, the lock's status changes from `Held` to
+//! `InDoubt`. It becomes `Lost(Presumed)` when the session may have expired, and
+//! `Lost(SessionOver)` when it has. `OnSuspend` selects at which of these the leader stops.
 
 use super::leadership::LeadershipLoss;
 use crate::recipes::lock::{LockStatus, Loss};
@@ -37,7 +37,7 @@ pub(super) enum TermState {
     Ended(LeadershipLoss),
 }
 
-/// Returns what the guard's status means for the term. The candidate's background task and getters
+/// Returns what the lock's status means for the term. The candidate's background task and getters
 /// such as `Candidate::is_leading` both use this, so they always agree.
 pub(super) fn term_state(on_suspend: OnSuspend, lock_status: LockStatus) -> TermState {
     match (lock_status, on_suspend) {

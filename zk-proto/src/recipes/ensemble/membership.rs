@@ -1,8 +1,10 @@
 //! Decides which servers a client uses, as the ensemble's configuration changes.
 //!
-//! The client uses the *members*, which are the servers in the current configuration. It also keeps
-//! those *seeds*, the servers of its connect string, that no configuration has ever listed. Such a
-//! seed may be a load balancer.
+//! Suppose that the connect string is `balancer,zk1`, and a `reconfig` replaces `zk1` with `zk2`.
+//! The client then uses `balancer,zk2`. It drops `zk1`, which has left the ensemble. It keeps
+//! `balancer`: a name that no configuration has ever listed may be a load balancer.
+//!
+//! The servers of the connect string are the *seeds*. Those of the configuration are the *members*.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +24,8 @@ pub(super) struct Ensemble {
     version: String,
     /// Every `version` seen so far, including the current one.
     seen_versions: BTreeSet<String>,
-    /// Which ports to use, as inferred from an earlier configuration. The server from which that
-    /// was inferred may have left since.
+    /// Whether to use plain, TLS or proxy ports. The client infers that from a seed that is also a
+    /// member, and remembers it in case that seed leaves the ensemble.
     ports: Option<Ports>,
 }
 
@@ -60,9 +62,10 @@ impl Ensemble {
     /// Records a configuration, and returns the servers to use from now on. Returns `None` if the
     /// configuration is outdated or lists no server for clients.
     ///
-    /// Copies of one version can differ: a server may list itself as `0.0.0.0`, for example. A new
-    /// list may move the session to another server, whose copy changes the list again. This cannot
-    /// loop for ever: only the first copy of a version removes servers, and later ones only add.
+    /// Each server has its own copy of the configuration, and copies of one version can differ. For
+    /// example, `zk1` may list itself as `localhost`. If each copy replaced the list, the client
+    /// could drop `zk1`, move to `zk2`, drop that too, and so on forever. So only the first copy of
+    /// a version removes servers. Later copies only add.
     fn update(&mut self, config: &str) -> Option<Servers> {
         let version = config.lines().find(|line| line.starts_with("version=")).unwrap_or(config);
         let is_outdated = version != self.version && self.seen_versions.contains(version);

@@ -78,9 +78,9 @@ async fn follow_config(client: Background, mut ensemble: Ensemble, mut list_vers
                     return;
                 }
                 view = next;
-                // The view also changes when it becomes stale. Applying that old configuration
-                // during an outage could remove the servers that `restore_connect_string` adds
-                // below. The view changes again after the reconnect.
+                // `changed` also returns on a disconnect, with the old configuration. Ignore that:
+                // it could remove the servers that `restore_connect_string` adds below. `changed`
+                // returns again after the reconnect.
                 match view.data() {
                     Some(config) if client.state().is_connected() => ensemble.apply(&client, config),
                     _ => {}

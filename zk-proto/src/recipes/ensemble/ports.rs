@@ -7,9 +7,11 @@
 //! server.1=zk1:2888:3888;2181;2281
 //! ```
 //!
-//! Behind a proxy or in a container, clients need other ports than the listed ones. The client
-//! infers the [`Ports`] from the *seeds*, the servers of its connect string. With the line above,
-//! the seed `zk1:2181` selects plain ports, `zk1:2281` TLS ports, and `zk1:30000` port 30000 for all.
+//! The client infers which port to use from the *seeds*, the servers of its connect string:
+//!
+//! * `zk1:2181` selects each member's plain port.
+//! * `zk1:2281` selects each member's TLS port.
+//! * `zk1:30000` is not listed, so the client assumes a proxy, and uses 30000 for all members.
 
 use crate::{Security, Server, Servers, admin::Member};
 
@@ -21,15 +23,17 @@ pub(super) enum Ports {
     Secure,
     /// Those of the connect string, because a proxy or container maps the ports.
     Mapped,
-    /// The listed ports, although no seed uses one. Several members share a seed's host, so the
-    /// seed's port cannot reach them all.
+    /// A seed has an unlisted port, but several members run on its host. One mapped port cannot
+    /// reach them all, so the client uses the ports in the configuration.
     SharedHost,
 }
 
 impl Ports {
-    /// Prefers a seed whose host and port are listed, then the result for the `earlier`
-    /// configuration. A seed whose host alone is listed comes last: its port may be mapped, or just
-    /// out of date. Returns `None` if none of these exists.
+    /// Infers the ports from the first of these that exists:
+    ///
+    /// 1. A seed with a member's host and port.
+    /// 2. `earlier`, the result for the previous configuration.
+    /// 3. A seed with a member's host but another port. That port may be mapped, or just outdated.
     pub(super) fn infer(members: &[Member<'_>], seeds: &Servers, earlier: Option<Self>) -> Option<Self> {
         listed_ports(members, seeds).or(earlier).or_else(|| mapped_ports(members, seeds))
     }
@@ -75,7 +79,8 @@ pub(super) fn client_addresses(
             // Listed TLS ports are known to speak TLS, so they override the inference.
             _ if uses_tls && lists_tls_ports => member.secure,
             Some(Ports::Mapped) => Some((member.host, seed_port(seeds, member.host)?)),
-            // A seed uses a plain port. For a TLS client, that implies `client.portUnification`.
+            // A seed names a plain port. If the client uses TLS, assume that the plain ports accept
+            // TLS too (`client.portUnification`).
             Some(Ports::Plain) => member.plain,
             // Nothing shows that the plain port speaks TLS, so a TLS client skips the member.
             Some(Ports::SharedHost) | None => member.plain.filter(|_| !uses_tls),

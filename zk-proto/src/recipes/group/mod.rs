@@ -121,9 +121,9 @@ impl OwnMembers {
         all
     }
 
-    /// Starts keeping `node`, and records the membership. Returns `None` if a membership already
-    /// has this name. The server cannot detect that duplicate: both memberships share a session, so
-    /// each would treat the node as its own.
+    /// Starts the task that creates `node`, and records the membership. Returns `None` if a
+    /// membership already has this name. Both would share a session, so each would mistake the one
+    /// node for its own.
     fn add(&self, id: &str, name: &ProvisionalName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
@@ -132,7 +132,7 @@ impl OwnMembers {
         if is_taken {
             return None;
         }
-        // `named` updates the node's path once the name is final.
+        // The name can still change until the client has a session. `named` makes the path follow.
         let kept = node.named(name).keep();
         all.push(OwnMember { id: id.to_string(), name: name.clone(), observer: kept.observer() });
         Some(kept)

@@ -1,6 +1,8 @@
-//! Views of a group's members.
+//! Turns the cached children of a group's node into a list of members.
 //!
-//! A view contains the members on the server, and this process's own pending joins.
+//! Suppose that the program calls `join("ann", ..)` and then `snapshot()`. The cache has not seen
+//! Ann's node yet, but the snapshot should list her. So `server_view` decodes the cached nodes, and
+//! `view_with_pending_joins` adds this process's own members that are still missing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

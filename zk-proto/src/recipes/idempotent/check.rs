@@ -1,11 +1,9 @@
-//! Reads the node of an idempotent call, and decides whether a lost attempt was applied.
+//! Reads a node to decide whether a *lost attempt*, a write that got no reply, was applied.
 //!
-//! A *lost attempt* is a write whose reply was lost with its connection. The client resends it, and
-//! runs these checks if the resend fails. They compare the node with the state that the write would
-//! have left, so an equal write of another client counts as this call's.
-//!
-//! `lost.last_zxid` is the last transaction that the client had seen before the lost attempt.
-//! `refusal` is the server's error for the resend, or `None` if the resends were lost too.
+//! Suppose that a `set_data` expects version 4, and the connection breaks before the reply. The
+//! client resends the write, and gets `BadVersion`. If the node now has this data and version 5,
+//! the lost attempt counts as applied. An equal write of another client looks the same, so it
+//! counts too.
 
 use bytes::Bytes;
 
@@ -42,7 +40,7 @@ impl RetriedCall<'_> {
         // If the node was deleted, nothing of the write remains, even if it was applied.
         let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Finding::NotApplied) };
         if stat.mzxid <= lost.last_zxid {
-            // The node was last changed before this call began.
+            // The client had seen `last_zxid` before this call, and the node is unchanged since.
             return Ok(Finding::NotApplied);
         }
         let writes_since = stat.version.wrapping_sub(expected_version);
@@ -56,16 +54,16 @@ impl RetriedCall<'_> {
     }
 
     /// Checks a `create`. It was applied if the node is new, unchanged, and has this data and the
-    /// right owner.
+    /// right owner. `resend_error` is `None` if the resends got no reply either.
     pub(super) async fn check_create(
         self,
         lost: LostAttempt,
-        refusal: Option<ErrorCode>,
+        resend_error: Option<ErrorCode>,
         create: Create2<'_>,
     ) -> Result<Finding<(String, Stat)>, Error> {
         let Some((found, stat)) = self.read_node(lost.session).await? else {
             // If the resend met a node that was deleted since, that node may have been this call's.
-            let has_existed = refusal == Some(ErrorCode::NodeExists);
+            let has_existed = resend_error == Some(ErrorCode::NodeExists);
             return Ok(if has_existed { Finding::Unknown } else { Finding::NotApplied });
         };
         let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId(0) };
@@ -87,9 +85,9 @@ impl RetriedCall<'_> {
     pub(super) async fn check_delete(
         self,
         lost: LostAttempt,
-        refusal: Option<ErrorCode>,
+        resend_error: Option<ErrorCode>,
     ) -> Result<Finding<()>, Error> {
-        if refusal == Some(ErrorCode::NoNode) {
+        if resend_error == Some(ErrorCode::NoNode) {
             return Ok(Finding::Applied(()));
         }
         Ok(match exists_after_sync(&self.client.for_recipe(), lost.session, self.path).await? {
@@ -101,12 +99,11 @@ impl RetriedCall<'_> {
         })
     }
 
-    /// Returns the `Stat` for a `set_data` to report. A server that hangs can deliver the lost
-    /// attempt late, and the call has waited for that. `resent` is the resend's `Stat`.
+    /// Returns the current `Stat` for a `set_data` whose resend has succeeded with `resent`.
     ///
-    /// Without an expected version, the lost attempt can land after the resend, and raise the
-    /// version once more. If the caller's next write expected the version in `resent`, it would
-    /// fail.
+    /// Without an expected version, the write can be applied twice. Suppose that the resend creates
+    /// version 5. A stalled server then delivers the lost attempt, which creates version 6. The
+    /// caller must get 6, or its next conditional write would fail.
     pub(super) async fn refresh_stat(
         self,
         lost: LostAttempt,

@@ -1,7 +1,8 @@
 //! The parts of an idempotent call that differ between `create`, `set_data` and `delete`.
 //!
-//! An idempotent call resends its write after a *lost attempt*, one whose reply never arrived. A
-//! stalled server can still apply that attempt after the resend, as a *late write*.
+//! An idempotent call resends its write after a *lost attempt*, one that got no reply. If a resent
+//! `create` fails with `NodeExists`, for example, the call reads the node to see whether the lost
+//! attempt created it.
 
 use core::future::ready;
 
@@ -25,16 +26,17 @@ pub(super) trait Operation: Send + Sync {
     fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<Self::Output, Error>> + Send;
 
     /// Reads the node after a failed resend, and decides whether a lost attempt was applied.
-    /// `refusal` is the server's error code for the resend, if there is one.
+    /// `resend_error` is the server's error code for the resend, if there is one.
     fn check(
         &self,
         retried: RetriedCall<'_>,
         lost: LostAttempt,
-        refusal: Option<ErrorCode>,
+        resend_error: Option<ErrorCode>,
     ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
 
-    /// Updates the result of a successful resend, after the retry loop has waited for a late write.
-    /// Only a `set_data` without an expected version needs this: both of its copies can succeed.
+    /// Updates the result of a successful resend, in case a stalled server has delivered the lost
+    /// attempt afterwards. Only a `set_data` without an expected version needs this, because it can
+    /// be applied twice.
     fn refresh(
         &self,
         _retried: RetriedCall<'_>,
@@ -79,9 +81,9 @@ impl<'a> Operation for Call<'a, Delete<'a>, ()> {
         &self,
         retried: RetriedCall<'_>,
         lost: LostAttempt,
-        refusal: Option<ErrorCode>,
+        resend_error: Option<ErrorCode>,
     ) -> Result<Finding<()>, Error> {
-        retried.check_delete(lost, refusal).await
+        retried.check_delete(lost, resend_error).await
     }
 }
 
@@ -107,10 +109,10 @@ where
         &self,
         retried: RetriedCall<'_>,
         lost: LostAttempt,
-        refusal: Option<ErrorCode>,
+        resend_error: Option<ErrorCode>,
     ) -> Result<Finding<Self::Output>, Error> {
         let (_, request, _) = self.call.parts();
-        retried.check_create(lost, refusal, request.clone()).await
+        retried.check_create(lost, resend_error, request.clone()).await
     }
 }
 

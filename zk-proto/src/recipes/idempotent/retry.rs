@@ -1,18 +1,16 @@
 //! Runs an idempotent call: sends the write, and recovers from a lost reply.
 //!
-//! After a lost reply, the call takes these steps:
+//! Suppose that the connection breaks before the reply to a `create`. The call takes these steps:
 //!
-//! 1. It resends the write, in the same session, until a server answers.
-//! 2. If the resend fails, it [checks](super::check) the node. A lost attempt may be the cause: a
-//!    resent create fails with `NodeExists` if the lost create was applied.
-//! 3. If a stalled server may still deliver a lost attempt, the call waits. Otherwise that
-//!    [*late write*](crate::recipes::support::lost_write) could undo the caller's next write.
-//! 4. If it has waited, a late write may have changed the result, so it reads the node again:
-//!    * if the resend failed and the check did not find the write, it repeats the check;
-//!    * if a resent `set_data` without a version succeeded, it fetches the current `Stat`.
+//! 1. It resends the create, in the same session, until a server answers.
+//! 2. If the resend fails, it [checks](super::check) the node. `NodeExists` may only mean that the
+//!    first attempt was applied.
+//! 3. If the old server has stalled, the call waits. That server may still deliver the first
+//!    attempt, as a [*late write*](crate::recipes::support::lost_write). Without the wait, the
+//!    caller could delete the node, and the late write would create it again.
+//! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A write can itself cause disconnects, for example if it is too large for the server. So step 1
-//! counts the disconnects that the write may have caused, and gives up when there are too many.
+//! A `set_data` or `delete` takes the same steps.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -115,7 +113,7 @@ impl<'a> RetriedCall<'a> {
                 result => result,
             }
         };
-        // The tracker starts before the first attempt, and knows whether a late write is possible.
+        // Runs the two closures in turn. The tracker notices if a server stalls in the meantime.
         with_late_write_tracker(self.client, first_attempt, recover_if_lost).await
     }
 
@@ -148,7 +146,7 @@ impl<'a> RetriedCall<'a> {
             Success::Final(applied) => return Ok(applied),
             Success::MayBeOutdated(applied) => applied,
         };
-        // The write has succeeded, so from here on a timeout is no error.
+        // Step 4. The write has succeeded, so from here on a timeout is no error.
         first! {
             refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
@@ -175,7 +173,8 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Step 1: resends the write until a server answers, or it has caused too many disconnects.
+    /// Step 1: resends the write until a server answers. Gives up if the write itself seems to
+    /// cause the disconnects, as one that is too large would.
     ///
     /// It does not read the node first. If a burst of calls is lost together, their resends would
     /// wait behind all those reads.
@@ -202,8 +201,9 @@ impl<'a> RetriedCall<'a> {
             match disconnects.count_error(&error) {
                 // Nothing points to this write as the cause, so resend it at once.
                 AttemptError::Lost => {}
-                // A balancer or a failing server may break every connection, whatever is sent. Wait
-                // until a `sync` succeeds, so that such an outage uses up no further attempts.
+                // The write may have caused the disconnect, but so may a failing server or
+                // balancer. Resend only after a `sync` succeeds, so that an outage is not blamed on
+                // the write.
                 AttemptError::LostMaybeByThisWrite => {
                     let sync = || client.sync(self.path).in_session(session);
                     retry_in_session(client, sync).await.map_err(mark_maybe_applied)?;
@@ -254,12 +254,12 @@ impl<'a> RetriedCall<'a> {
 
     /// Returns whether a call whose resend has failed need not wait for a late write.
     ///
-    /// Waiting is always safe. The shortcut covers the common case: a `set_data` that expects
-    /// version 4 was lost once, and the node now has its data and version 5. A late copy still
-    /// expects version 4, and fails. A late create or delete could still succeed, once the program
-    /// has deleted or recreated the node. After repeated losses, the call always waits.
+    /// Suppose that a `set_data` expects version 4 and was lost once. The node now has its data and
+    /// version 5. A late write would still expect version 4, and fail, so the call need not wait.
+    /// For a `set_data` without an expected version, `is_applied` is always false.
     ///
-    /// Without an expected version, the check cannot recognize the write, so `is_applied` is false.
+    /// A late create or delete could still succeed, once the program has deleted or recreated the
+    /// node. So those always wait.
     fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {
         is_applied && self.op == OpCode::SetData && disconnects == 1
     }

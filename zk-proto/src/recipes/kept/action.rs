@@ -1,7 +1,10 @@
-//! Decides the next step for a [`KeptNode`](super::KeptNode), from the node's `Stat` on the server.
+//! Decides from a node's `Stat` what to do next for a [`KeptNode`](super::KeptNode), a node that
+//! the client keeps in existence with the data that the program has set.
 //!
-//! A *generation* is a version number of the desired data. It is local to the client, and increases
-//! whenever the caller sets new data.
+//! The client numbers that data locally: each new value is a new *generation*. Suppose that the
+//! client wrote generation 1, and the program has now set generation 2. If the node's `mzxid` is
+//! still that of the client's write, the action is `Write`. Otherwise the node's data is unknown,
+//! and the action is `Read`.
 
 use super::OnForeign;
 use crate::{SessionId, Zxid, record::Stat};
