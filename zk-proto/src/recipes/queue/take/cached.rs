@@ -1,8 +1,9 @@
-//! Takes an *entry* (the node of an item) from a long queue, using the cached child list.
+//! Takes an item from a long queue, whose child list the client caches and updates by a watch.
 //!
-//! The list may lack an entry that was put just before the take. Its watch event arrives while the
-//! consumer reads the first entry that it has chosen. If the new entry sorts first, it *overtakes*
-//! that choice, and the consumer chooses again.
+//! Each child is an *entry*, the node that stores an item. The cached list may lag behind. Suppose
+//! that a producer has just created the urgent entry A, but the list still begins with B. The
+//! consumer reads B, and the watch event for A arrives before the reply. A has then *overtaken* B,
+//! so the consumer leaves B in the queue and chooses again.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // With `among` above 1, the consumer picks at random, so order does not matter.
+        // A consumer that picks at random among several entries promises no order.
         let mut checks_overtaking = options.among <= 1;
         loop {
             let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {

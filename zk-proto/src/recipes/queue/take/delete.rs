@@ -4,9 +4,12 @@
 //! whether the entry still exists:
 //!
 //! * If it is gone, the outcome is unknown, because any consumer may have deleted it.
-//! * If it exists, the delete was not applied, and the take starts again. But if the lost delete
-//!   may still [arrive late](crate::recipes::support::lost_write), the consumer resends it at once,
-//!   so that the late copy fails. Otherwise that copy could delete an item that no consumer got.
+//! * If it exists, the delete was not applied, and the take starts again.
+//!
+//! The second case has an exception. A stalled server may still
+//! [deliver](crate::recipes::support::lost_write) the lost delete, which would remove an item that
+//! no consumer got. If that is possible, the consumer resends the delete at once, so that the late
+//! copy finds no node.
 
 use crate::{
     SessionId,

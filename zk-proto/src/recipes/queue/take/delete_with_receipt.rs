@@ -1,7 +1,8 @@
 //! Deletes a queue's *entry*, the node that stores an item, and leaves proof of who deleted it.
 //!
-//! One transaction deletes the entry and creates a [`Receipt`]: an ephemeral node with a
-//! unique name. If the reply is lost, the consumer looks for its receipt.
+//! If the reply to a plain delete is lost and the entry is gone, any consumer may have deleted it.
+//! So this module sends a transaction that also creates a *receipt*, an ephemeral node with a
+//! unique name. A consumer that finds its receipt knows that the item is its own.
 //!
 //! The [`Receipt`] value is a guard, which cleans up in the background when it is dropped. This
 //! module sets its `on_drop` by what is known about the transaction:
@@ -12,8 +13,8 @@
 //! | was applied | `Delete` | deletes the receipt |
 //! | was not applied, or its session has ended | `Nothing` | is not needed |
 //!
-//! The first row saves the item of a cancelled take. The entry is *put back* with the data and the
-//! ACL that were read before the delete.
+//! For example, a caller drops its take while the transaction is in flight. No consumer would get
+//! the item, so the task puts the entry back, with the data and the ACL that were read before.
 
 use std::sync::Arc;
 
@@ -115,8 +116,8 @@ impl Store {
 
     async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
-        // This kind keeps the session from deleting the receipt as soon as the reply arrives. A
-        // take that is dropped before it reads the reply needs the receipt to put the item back.
+        // If the take is dropped before it reads the reply, the background task needs the receipt.
+        // `WithKeptReceipt` tells the session not to delete it when the reply arrives.
         multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
     }
 

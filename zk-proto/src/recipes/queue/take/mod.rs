@@ -143,9 +143,10 @@ impl Store {
     }
 }
 
-/// Returns whether a take continues although it could not acquire the consumer lock, which only
-/// spares other consumers a wake-up. Failing would keep consumers from draining a queue that is at
-/// its quota, and from waiting for an item on a read-only server.
+/// Returns whether a take continues after it has failed to acquire the consumer lock.
+///
+/// The lock only saves wake-ups. Consumers must still be able to drain a queue that is at its
+/// quota, and to wait for an item on a read-only server.
 fn may_skip_lock(error: &Error) -> bool {
     matches!(error, Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))
 }

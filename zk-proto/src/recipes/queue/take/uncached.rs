@@ -61,8 +61,8 @@ impl Store {
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The list is outdated, and with priorities or delays a new entry may come first.
                 Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
-                // Switch to a cached list. Without one, each entry that is gone costs a round trip,
-                // during which other consumers take the next ones.
+                // The queue is long, so switch to a cached list. This loop spends a round trip on
+                // each deleted entry, and other consumers take the next ones meanwhile.
                 Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),

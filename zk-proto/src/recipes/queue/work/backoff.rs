@@ -85,9 +85,9 @@ impl IdleBackoff<'_> {
             change.await;
             self.sleep(client).await?;
         } else {
-            // This may be the only worker, woken because it has deleted a finished item itself.
-            // Sleeping first still limits how often it lists the queue, but does not delay an item
-            // that arrives after a quiet time.
+            // This may be the only worker: its own ack also changes the queue and wakes it.
+            // Sleeping first limits how often it lists the queue. An item that arrives after the
+            // sleep is not delayed.
             self.sleep(client).await?;
             change.await;
         }

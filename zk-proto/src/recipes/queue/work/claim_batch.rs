@@ -141,7 +141,7 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     }
 
     if let Some(Winner { position, claim_guard, results }) = winner {
-        let claimed = targets[position].finish_batched_claim(claim_guard, &results).await?;
+        let claimed = targets[position].read_after_batch_win(claim_guard, &results).await?;
         // Any unwanted claims are deleted in the background, when their guards are dropped here.
         return Ok(ClaimBatchOutcome::Won { position, claimed: Box::new(claimed) });
     }

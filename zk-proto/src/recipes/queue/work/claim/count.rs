@@ -1,9 +1,11 @@
-//! Counts how often a queue entry was claimed, for queues that limit deliveries (`divert_after`).
+//! Counts a claim that a worker has already won, for queues that limit deliveries (`divert_after`).
 //!
-//! A *claim* is an ephemeral node that reserves an entry for one worker. The counter is the entry's
-//! version, which the worker increments by rewriting the data unchanged. Usually the transaction
-//! that creates the claim does that. But when many workers compete, each would have to read and
-//! send the data. So they claim first, and only the winner rewrites the entry, here.
+//! An *entry* is the node that stores an item. A *claim* is an ephemeral node that reserves it for
+//! one worker. For each claim, the worker writes the entry's data back unchanged. An entry at
+//! version 3 has therefore been claimed three times.
+//!
+//! Usually the write is part of the transaction that creates the claim. But if 100 workers compete,
+//! all 100 would have to read and send the data. So they claim first, and only the winner writes.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode};
 use crate::{
@@ -26,8 +28,8 @@ impl ClaimTarget<'_> {
             let request = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
             client.request(request).in_session(session)
         };
-        // Another client may delete the claim, and another worker may then claim and rewrite the
-        // entry. Finding our claim intact rules that out, up to the time of the check.
+        // If another client deletes this claim, a second worker can claim and rewrite the entry. As
+        // long as the claim exists with its original `czxid`, that has not happened.
         let still_holds_claim = || async {
             let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
@@ -36,9 +38,9 @@ impl ClaimTarget<'_> {
         let (rewritten, claim_check) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
         let updated_item = match rewritten {
             Ok(_) => claim_check?.then(|| item.with_next_version()),
-            // If the claim is still ours, the new version comes from an earlier attempt whose reply
-            // was lost. Read the entry again; another id means that a new entry has reused the
-            // name.
+            // An earlier rewrite may have been applied although its reply was lost. If so, this
+            // worker still holds the claim, and only has to read the new version. A different `id`
+            // means that a new entry has reused the name.
             Err(Error::Server(ErrorCode::BadVersion)) => {
                 let current =
                     self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());

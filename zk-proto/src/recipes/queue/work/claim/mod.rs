@@ -1,11 +1,10 @@
-//! Creates a *claim*: an ephemeral node with the name of a queue's *entry* (the node that stores an
-//! item). It reserves that entry for one worker.
+//! Reserves an item of a work queue for one worker.
 //!
-//! All workers use the same name, so only one of them can create the node. The claim's data is a
-//! unique token, by which a worker recognizes its own claim after a lost reply. The node's session
-//! is not enough for that, because several workers may share a client.
+//! The item is stored in a node, its *entry*, such as `/jobs/entries/x`. To reserve it, a worker
+//! creates the ephemeral node `/jobs/taken/x`, the *claim*. Only one worker can succeed.
 //!
-//! A queue that limits deliveries also [counts](count) claims, in the version of the entry.
+//! After a lost reply, the worker must find out whose claim exists. The node's session does not
+//! tell, because several workers may share a client. So the claim's data is a unique token.
 
 mod count;
 mod read_back;
@@ -60,17 +59,19 @@ impl Created {
     }
 }
 
-/// When a worker reads the entry, and whether the claim's transaction counts the claim.
+/// When a worker reads the entry.
+///
+/// A queue that limits deliveries must also [count](count) each claim. The worker does that by
+/// writing the entry's data back, which increments its version.
 #[derive(Debug)]
 pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
     /// the claim fails. Leaves the entry's version unchanged.
     PipelineRead,
-    /// For a *contested* entry, which many workers claim at once. Only the winner reads it, and can
-    /// then count its claim with [`ClaimTarget::count_won_claim`].
+    /// For an entry that many workers claim at once. Only the winner reads it, and can then count
+    /// its claim with [`ClaimTarget::count_won_claim`].
     ReadAfterWinning,
-    /// The caller has read this item. The transaction writes the same data back, which raises the
-    /// entry's version and so counts the claim.
+    /// The caller has already read the entry, so the transaction can count the claim.
     ReadFirstAndCount(Box<Item>),
 }
 
@@ -117,7 +118,7 @@ impl<'a> ClaimTarget<'a> {
         let create = || with_parents(create_parent, || self.try_create());
         let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(Created::found)) };
         match guard.create(create, find).await? {
-            Created::Yes { czxid, item } => self.finish_won_claim(guard, czxid, item).await,
+            Created::Yes { czxid, item } => self.read_after_win(guard, czxid, item).await,
             Created::No(reason) => {
                 // No claim was created, so the guard has nothing to delete.
                 guard.forget();
@@ -135,8 +136,7 @@ impl<'a> ClaimTarget<'a> {
         OwnNode::before_create(&self.store.client, self.session, self.claim_path.clone(), to_delete)
     }
 
-    /// Returns the transaction that creates the claim. Its first operation fails if the entry is
-    /// gone. With `ReadFirstAndCount`, it also raises the entry's version, which counts the claims.
+    /// Returns the transaction that creates the claim. It fails if the entry is gone.
     pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
         let condition = match &self.strategy {
             Strategy::ReadFirstAndCount(item) => {
@@ -154,8 +154,8 @@ impl<'a> ClaimTarget<'a> {
     /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`, which
     /// the guard needs. The caller then searches for the claim, as after a lost reply.
     async fn try_create(&self) -> Result<Option<Created>, Error> {
-        // Before 3.9, a create in a transaction returns no `Stat`. Unless the entry's rewrite
-        // returns the zxid, `read_back` pipelines a read of the claim. That read may fail.
+        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` sends a read of
+        // the claim right behind the transaction, if one may be needed for the `czxid`.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,

@@ -1,11 +1,10 @@
-//! The reads that follow the transaction that creates a *claim*, the node that reserves an entry.
+//! Reads what a worker needs after it has reserved an item of a work queue.
 //!
-//! The worker needs the entry's item, and the claim's `czxid`. At first, it can recognize its claim
-//! only by the unique *token* in the node's data. But other clients can change data. So the guard
-//! ([`OwnNode`]), which deletes the claim when dropped, uses the `czxid` once that is known.
+//! For example, the item is stored in `/jobs/entries/x`, its *entry*. The worker has sent a
+//! transaction to create the ephemeral node `/jobs/taken/x`, its *claim*. It now needs:
 //!
-//! The [`Strategy`] says when the entry is read: before the transaction (`ReadFirstAndCount`),
-//! while it is in flight (`PipelineRead`), or after its reply (`ReadAfterWinning`).
+//! * The entry's data, to work on the item.
+//! * The claim's `czxid`, to tell this node from another worker's later claim at the same path.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode, Strategy};
 use crate::{
@@ -18,7 +17,7 @@ use crate::{
 /// What the reads that follow a claim have returned. A failed read leaves its field `None`.
 #[derive(Default)]
 pub(super) struct ReadBack {
-    /// The transaction that created the claim, if it is this worker's.
+    /// The claim's `czxid`, if the claim is this worker's.
     czxid: Option<Zxid>,
     pub(super) item: Option<Item>,
 }
@@ -40,8 +39,8 @@ impl ClaimTarget<'_> {
     /// Reads the claim's zxid, and with `PipelineRead` the entry. The server executes the
     /// requests of a session in order, so these reads see a claim that was sent just before them.
     ///
-    /// `ReadFirstAndCount` needs neither read. It has the item, and its transaction rewrites the
-    /// entry, whose version thus counts the attempts to process it. That write returns the zxid.
+    /// With `ReadFirstAndCount`, this reads nothing. The worker has already read the entry. Its
+    /// transaction includes a `setData`, whose result has the zxid.
     pub(super) async fn read_back(&self) -> ReadBack {
         let reads_entry = match self.strategy {
             Strategy::PipelineRead => true,
@@ -52,13 +51,17 @@ impl ClaimTarget<'_> {
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
         let entry = async { if reads_entry { read(&self.entry_path).await.ok() } else { None } };
         let (claim, entry) = join(read(&self.claim_path), entry).await;
+        // Workers may share a session, so each writes a unique token into its claim.
         let our_claim = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
         let item = entry.map(|(data, stat)| Item::new(self.entry_path.clone(), store.name_format, data, &stat));
         ReadBack { czxid: our_claim.map(|(_, stat)| stat.czxid), item }
     }
 
-    /// Gives the guard its `czxid`, and returns it with the item. Reads the entry if necessary.
-    pub(super) async fn finish_won_claim(
+    /// Reads the entry, unless the worker already has its data.
+    ///
+    /// `guard` deletes the claim when it is dropped. So far it has recognized the node by its data,
+    /// which other clients can change. This gives it the `czxid`, which they cannot.
+    pub(super) async fn read_after_win(
         &self,
         mut guard: OwnNode,
         czxid: Zxid,
@@ -67,7 +70,8 @@ impl ClaimTarget<'_> {
         guard.identify_by_czxid(czxid);
         let item = match (item, &self.strategy) {
             (Some(item), _) => Some(item),
-            // The item was read before the transaction raised its version.
+            // The transaction has rewritten the entry since this read, so its version is one
+            // higher.
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
             (None, Strategy::PipelineRead | Strategy::ReadAfterWinning) => {
                 self.store.read_entry(self.session, self.name()).await?
@@ -80,8 +84,9 @@ impl ClaimTarget<'_> {
         }
     }
 
-    /// Finishes a claim whose [`transaction`](Self::transaction) has succeeded in a batch.
-    pub(in crate::recipes::queue::work) async fn finish_batched_claim(
+    /// Does both reads for a worker that has tried several entries at once, and won this one.
+    /// `results` is the reply to its [`transaction`](Self::transaction).
+    pub(in crate::recipes::queue::work) async fn read_after_batch_win(
         &self,
         guard: OwnNode,
         results: &[OpResult],
@@ -96,7 +101,7 @@ impl ClaimTarget<'_> {
             }
         };
         match czxid {
-            Some(czxid) => self.finish_won_claim(guard, czxid, read_back.item).await,
+            Some(czxid) => self.read_after_win(guard, czxid, read_back.item).await,
             // Another client has already deleted or overwritten the claim.
             None => Ok(ClaimOutcome::Changed),
         }

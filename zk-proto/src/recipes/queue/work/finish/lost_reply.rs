@@ -12,9 +12,10 @@
 //! | gone, in a live session | gone | applied |
 //! | gone with its session, or unreadable | gone | unknown: another worker may have finished the item |
 //!
-//! A stalled server may also deliver the lost transaction after those reads, as a [late
-//! write](crate::recipes::support::lost_write). If that copy overtakes the resend, the resend fails
-//! although the item was finished. So a last step checks each failure for that risk.
+//! A stalled server may still [deliver](crate::recipes::support::lost_write) the lost transaction
+//! after those reads. For example, the worker finds its claim and resends, but the lost copy
+//! arrives first. The resend fails although the item was finished. `account_for_late_write` handles
+//! that.
 
 use super::{ClaimState, ClaimedItem, NextStep, Settled, TentativeResult};
 use crate::{client::Error, recipes::support::lost_write::LateWriteTracker};
@@ -36,17 +37,16 @@ impl ClaimedItem<'_> {
         let settled = match (claim, item_exists) {
             (ClaimState::Refused(error), true) => return Err(error),
             (_, true) => Settled::ClaimLost,
-            // `Missing` means gone in a live session. This assumes that the transaction deleted it.
-            // If something else did, and another worker has finished the item since, the nodes look
-            // the same.
+            // The session is alive, so assume that the transaction has deleted both nodes. This is
+            // not certain: another client may have deleted the claim, and another worker the item.
             (ClaimState::Missing, false) => Settled::Done,
             (_, false) => Settled::Unknown,
         };
         Ok(NextStep::Return(settled))
     }
 
-    /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction was, or may
-    /// still be, applied late. Such a copy makes the resend fail although the item was finished.
+    /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction may have been
+    /// applied, or may still be.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,

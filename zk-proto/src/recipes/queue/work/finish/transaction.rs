@@ -74,13 +74,14 @@ impl ClaimedItem<'_> {
     /// Those of the reads before the transaction.
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
         let Self { store, claim, item, .. } = *self;
+        // `entry_exists` compares the `czxid`, so it ignores a newer entry with the same name.
         if self.may_delete_wrong_entry() && !store.entry_exists(item).await? {
             return self.explain_missing_item().await.map(SendOutcome::Finished);
         }
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
-        // With `counts_claims`, each claim raises the entry's version to count the deliveries.
-        // Expecting that version protects a new entry with the same name.
+        // With `counts_claims`, each claim increments the entry's version. The delete then fails if
+        // another worker has claimed the entry since, or if the entry is new and unclaimed.
         let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
@@ -98,9 +99,10 @@ impl ClaimedItem<'_> {
         }
     }
 
-    /// If the queue's node was recreated, a new entry may have this item's name. A UUID in the name
-    /// rules that out. If each claim raises the entry's version, the delete checks that version.
-    /// With neither, `entry_exists` has to compare the creation zxids first.
+    /// Returns whether the delete could hit a newer entry with the same name. Sequence numbers
+    /// restart when the queue's node is recreated, so names without a UUID can repeat.
+    ///
+    /// With `counts_claims`, the delete guards against that by checking the entry's version.
     fn may_delete_wrong_entry(&self) -> bool {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
@@ -114,19 +116,19 @@ impl ClaimedItem<'_> {
     }
 
     /// Starts the transaction with the check of the claim. Returns `None` if a read finds the claim
-    /// gone. If the guard already knows that for certain, the returned transaction fails instead.
+    /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced_multi` checks the claim's node. If the guard is lost, it makes the transaction
-        // fail instead, because another worker's claim would have the same path.
+        // `fenced_multi` normally checks that the claim's path exists. After a loss, that path may
+        // be another worker's claim, so it uses a check that always fails.
         let fenced = claim.fenced_multi();
         // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
         let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
         if !is_presumed_lost {
             return Ok(Some(fenced));
         }
-        // No server has answered for so long that the session may have expired. But the claim may
-        // have survived, so ask the server, and build the check without the guard.
+        // The loss is only presumed: no server has answered for so long that the session may have
+        // expired. `fenced` would fail even if the claim has survived, so ask the server.
         match self.read_claim().await {
             ClaimState::Held => Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session()))),
             ClaimState::Refused(error) => Err(error),
