@@ -40,8 +40,9 @@ pub(super) struct GuardedNode {
 #[derive(Clone, Copy)]
 enum NodeName {
     Unique,
-    /// A stalled server can deliver one of the holder's writes late, and it would hit the next node
-    /// at this path. So the delete waits until the tracker rules out such a write.
+    /// A stalled server may deliver one of the holder's writes late. If the node were deleted by
+    /// then, the write could hit the next node at this path. So `try_remove` waits out any stall
+    /// since the `LateWriteTracker` began.
     Reusable(LateWriteTracker),
 }
 

@@ -1,12 +1,12 @@
 //! Warns when an acquire is blocked by an old guard that the same client still has.
 //!
-//! A guard is *in doubt* while the client cannot confirm that its node exists, as in an outage. It
-//! is *lost* once the session may have expired, although the node may survive.
+//! For example, a program holds a lock in `held` when the connection breaks. The guard is now *in
+//! doubt*: the client cannot confirm that its node exists. The program stops its work, and calls
+//! `held = lock.acquire().await?`. If the session survives, that call never returns: the old guard
+//! has not been dropped, so its node is still first in the queue.
 //!
-//! Typically the program has stopped its work during an outage, has kept the guard, and now calls
-//! `held = lock.acquire().await?`. That call never returns, because the old guard's node is still
-//! first in the queue. The client cannot [delete that node](super::abandoned): from its point of
-//! view, the holder may still be working. So it logs a warning after one session timeout.
+//! The client cannot delete that node, because it does not know that the work has stopped. So it
+//! logs a warning after one session timeout.
 
 use std::{
     future::{pending, poll_fn},
@@ -53,8 +53,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        // Only the snapshot matters here. Its `connection` is `None` while the client is
-        // disconnected or its server is read-only.
+        // `connection` is `None` while the client is disconnected or its server is read-only.
         let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {

@@ -1,17 +1,13 @@
-//! Publishes the status of a guard, from what its [background task](super::tracking) has observed.
+//! Tells a lock's holder whether it still has the lock, and logs a loss.
 //!
-//! Each observation goes through the guard's [state machine](super::status). A change of the status
-//! also wakes the holder, and a loss is written to the client's log and metrics.
+//! The guard's [background task](super::tracking) watches the node and the session, and passes what
+//! it sees to this file. For example, the connection breaks, and `Held` becomes `InDoubt`. If a
+//! read after the reconnect finds the node, the status is `Held` again. If no server answers for so
+//! long that the session may have expired, the session *lapses*, and the status becomes
+//! `Lost(Presumed)`. Each change wakes the holder.
 //!
-//! | observation | new status |
-//! |---|---|
-//! | a read finds the node | `Held` |
-//! | the connection breaks, or the server refuses two reads in a row | `InDoubt` |
-//! | the session *lapses*: no server has answered for so long that it may have expired | `Lost(Presumed)` |
-//! | the node is deleted, or the session ends | `Lost`, with that cause |
-//!
-//! An election's *leader* uses the same guard. Only a leader can recover from a presumed loss, so
-//! the guard's [`AfterPresumedLoss`] policy also tells leaders from lock holders.
+//! For a lock, that loss is final. An election's leader uses the same guard, but returns to `Held`
+//! if its session and its node have survived.
 
 use super::{
     late_work::warn_of_late_work,
@@ -37,8 +33,8 @@ pub(super) struct StatusPublisher {
     policy: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
-    /// While the server refuses to read the node: the time until which the guard was valid at the
-    /// first refusal. Later refusals do not extend it: they do not show that the node exists.
+    /// Set when the server first refuses to read the node, to the `valid_until` of that moment.
+    /// Later refusals do not extend it, because they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     /// The task deletes a surviving node no sooner, so that the holder has time to stop.
@@ -82,7 +78,7 @@ impl StatusPublisher {
         status
     }
 
-    /// Lapses before `ignore_lapses_before` predate the guard, or its last recovery.
+    /// Records why the session has lapsed, and when a server could expire it.
     fn record_presumed_loss(&mut self, ignore_lapses_before: Instant) {
         self.client.record_lapse_cause(ignore_lapses_before);
         self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
@@ -98,8 +94,8 @@ impl StatusPublisher {
             // may have seen `InDoubt` even if this task has never published it.
             let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
-            // A leader has recovered, so the lapse that it has survived must no longer count.
-            // `confirmed` is the time of the session's latest confirmation.
+            // A leader is recovering. `detect_lapse` would find the old lapse again, so ignore
+            // everything before the session's latest confirmation.
             if shared.status == PRESUMED_LOST {
                 shared.ignore_lapses_before = validity.confirmed;
             }
@@ -132,7 +128,8 @@ impl StatusPublisher {
         }
     }
 
-    /// A leader may keep working while in doubt, so its doubt must not outlast the guard's validity.
+    /// A leader may keep working while the status is `InDoubt`. It must stop once the session has
+    /// lapsed, or the server has refused its reads until `refusal_deadline`.
     fn must_leader_stop(&self) -> bool {
         let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
         // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.

@@ -1,10 +1,10 @@
 //! The state that a [guard](super::LockGuard) shares with its [background task](super::tracking).
 //!
-//! The task publishes the status here. The guard records here what the program has learned and
-//! done, from which the task decides whether to [delete](super::abandoned) a lost guard's node.
+//! The task writes the lock's status here. For example, it writes `Lost(Presumed)` when the session
+//! *lapses*: no server has answered for so long that the session may have expired.
 //!
-//! The session *lapses* when no server has answered for so long that it may have expired. The guard
-//! is then *presumed lost*, although its node may still exist.
+//! The lock's node may survive that, and the holder may still be working. So the guard records here
+//! how the program has reacted. That tells the task whether it may delete the node.
 
 use std::sync::{
     Arc,

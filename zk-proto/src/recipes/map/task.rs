@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// State shared by the handles and the background task.
+/// What the task publishes to all clones of the `SharedMap`.
 #[derive(Debug)]
 pub(super) struct Published<T> {
     pub(super) observed: SharedMapView<T>,
@@ -35,9 +35,8 @@ impl<T> Status for Published<T> {
     }
 }
 
-/// Decodes changed nodes and publishes new views until all handles were
-/// dropped or the client has ended. The task owns the cache, which keeps the session open, so it
-/// has to end when the last handle is dropped.
+/// Decodes changed nodes and publishes new views, until the last `SharedMap` clone is dropped or
+/// the client ends. The task must not outlive the map, because its cache keeps the session open.
 pub(super) async fn run<C: ValueCodec>(
     client: Background,
     cache: TreeCache,
@@ -64,7 +63,7 @@ pub(super) async fn run<C: ValueCodec>(
             is_new
         });
         first! {
-            // The last handle was dropped.
+            // The last clone of the map was dropped.
             () = published.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => previous_view = Some(std::mem::replace(&mut view, newer)),

@@ -1,8 +1,9 @@
 //! The state that the handles of a [`Partitioner`](super::Partitioner)'s member share with its
 //! [background tasks](super::tasks).
 //!
-//! One task publishes which partitions the member should have. The task of each such partition
-//! acquires its lock, and *offers* the partition here. `Share::next` then takes it.
+//! For example, `p0` is assigned to this member. The task that watches the member list adds it to
+//! `ShareState::due`. That wakes the task of `p0`, which acquires the lock and *offers* the
+//! partition: it queues the guard here, until the program takes it with `Share::next`.
 
 use std::{
     collections::VecDeque,
@@ -54,7 +55,7 @@ pub(super) struct PartitionLock {
 }
 
 impl SharedStatus {
-    /// Dropping the returned publisher ends the member, as the end of the client does.
+    /// Dropping the returned publisher calls `Published::end`, which unassigns all partitions.
     pub(super) fn new(client: &Client) -> (Publisher<Published>, Self) {
         let (publisher, published) = status_channel(client, Published::new());
         (publisher, Self { published: Observable::clone(&published), offered: Arc::default() })
@@ -161,8 +162,10 @@ impl SharedStatus {
         self.set(|state| state.refusal = Some(error));
     }
 
-    /// Ends all tasks of the member, and releases the partitions that were not yet taken.
-    /// One of those tasks owns the publisher, so `Status::end` follows and clears `due`.
+    /// Tells the member's tasks to end, and releases the partitions that were not yet taken.
+    ///
+    /// `due` is cleared later, when the task that watches the member list ends and drops the
+    /// publisher.
     pub(super) fn leave(&self) {
         self.published.update(|published| {
             let is_first = published.end.is_none();

@@ -77,8 +77,8 @@ impl ShareUpdater {
         }
     }
 
-    /// Computes the share, `state.due`, from the members in `view`. A member that cannot have its
-    /// own node gets no partitions.
+    /// Computes the share, `state.due`, from the members in `view`. The share is empty if this
+    /// member cannot create its node, for example because another member has the same id.
     fn compute_share(&self, view: &ChildrenView, membership: &KeptState, state: &mut ShareState) {
         let (same, others): (Vec<_>, Vec<_>) = view.iter().partition(|(_, node)| node.data == self.fingerprint);
         let ids = |nodes: Vec<(&str, _)>| nodes.into_iter().map(|(id, _)| Arc::from(id)).collect::<Arc<[Arc<str>]>>();

@@ -1,12 +1,12 @@
-//! Runs a protected create within one session:
+//! Creates an ephemeral node so that the client can find it if the reply is lost. For example, for
+//! `/jobs/a`, and all within one session:
 //!
-//! 1. Create the node under a unique name.
+//! 1. Create `/jobs/_c_<guid>-a`.
 //! 2. If the reply is lost, search for that name, and resend the create if the node is missing.
-//! 3. Make sure that a lost create does no harm if a stalled server still delivers it.
+//! 3. Handle a *late create*: a stalled server may still deliver the first request afterwards.
 //!
-//! Meanwhile an [`OwnNode`] guard deletes the node if the call fails or is dropped. Afterwards the
-//! node belongs to the program, so its name lacks the [tag](crate::recipes::support::orphans) by
-//! which the client finds and deletes the leftover nodes of recipes.
+//! If the call fails or is dropped, an [`OwnNode`] guard deletes the node. After a success, the
+//! node belongs to the program, and the client does not clean it up.
 
 use core::time::Duration;
 
@@ -87,8 +87,8 @@ impl ProtectedCreate<'_> {
     /// create counts as a write of the program.
     async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
         let (client, request, timeout) = self.call.parts();
-        // Apply a default ACL rule here, to the path that the program asked for. The rule does not
-        // expect the unique prefix.
+        // The client may have a function that chooses the default ACL by path. Call it here with
+        // the path that the program asked for, because it does not expect the `_c_<guid>-` prefix.
         let chosen_acl = match (request.acl, client.default_acl()) {
             (None, Some(default)) => default.chosen_for(&client.root().to_server(request.path)),
             _ => None,

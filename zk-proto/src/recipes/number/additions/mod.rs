@@ -1,10 +1,12 @@
 //! Batches a client's concurrent additions to an [`AtomicNumber`] into one write.
 //!
-//! Callers put their additions into the number's [`AdditionQueue`]. A background task, the
-//! [`Writer`], reads the node, and adds all queued additions as one *batch*. It uses a single
-//! [`Update`](super::Update), so the additions share its conflicts, lost replies, refusals and
-//! outcome. No caller does the work for others, so a future that is dropped or not polled delays no
-//! other.
+//! Suppose that two tasks add 1 and 2 to a node that holds 10. If each made its own versioned
+//! `setData`, one would fail with `BadVersion`. Instead, both join the number's [`AdditionQueue`].
+//! A background task, the [`Writer`], stores 13, and replies 11 and 13.
+//!
+//! This file is the caller's side: it queues an addition, and waits for the reply. A caller that
+//! times out or is dropped withdraws its addition. No caller writes for others, so a future that is
+//! not polled delays no other.
 
 mod writer;
 
@@ -143,7 +145,8 @@ impl QueueGuard {
         };
         if is_new {
             let writer = Writer::new(queues.clone(), path.clone());
-            // The writer uses the caller's client, so that closing it refuses further additions.
+            // The writer uses the caller's client, not the background one that `spawn` offers. So
+            // further additions are refused once that client is closed.
             client.spawn(|_| writer.run(number.clone()));
         }
         Some(Self { queues, path, id })

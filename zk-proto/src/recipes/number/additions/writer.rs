@@ -133,7 +133,8 @@ impl Batch {
 
     fn reply_for<T>(&self, id: u64, result: &Result<Outcome<T>, Error>) -> Reply {
         Reply::Done(match result {
-            // `Declined` means that every addition has failed. `results` contains their errors.
+            // `Declined` means that `prepare_attempt` had nothing to write, because every addition
+            // has failed. `results` contains their errors.
             Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
                 // An addition without a result was not part of the attempt.
                 let Some(counted) = self.results.get(&id) else { return Reply::NotBatched };
@@ -154,8 +155,8 @@ impl Addition {
     }
 }
 
-/// Records that all writes so far have certainly failed. An addition that ends before the next
-/// attempt then need not report an unknown outcome.
+/// Records that all writes so far have certainly failed. A caller that times out before the next
+/// attempt then gets `NotApplied` instead of `Unknown`.
 fn mark_all_unapplied(queues: &AdditionQueues, path: &str) {
     if let Some(queue) = queues.lock().queues.get_mut(path) {
         queue.maybe_applied_below_id = 0;
