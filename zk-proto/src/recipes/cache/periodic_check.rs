@@ -1,7 +1,7 @@
 //! Periodically checks each node of a cache with `exists`, one node at a time.
 //!
-//! This finds the changes whose events a server has
-//! [withheld](crate::recipes::support::recheck).
+//! A server [withholds](crate::recipes::support::recheck) the watch events of a node that the
+//! client may not read. These checks find the changes that the cache has missed in that way.
 
 use core::{future::Future, pin::Pin};
 use std::sync::Arc;

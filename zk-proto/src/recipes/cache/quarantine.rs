@@ -1,9 +1,11 @@
 //! Keeps a cache from retrying reads that cause a disconnect, as an oversized reply does.
 //!
-//! The session detects such a read, and fails it with [`Error::LostRepeatedly`]. But after each
-//! disconnect the cache checks every node, which would send the same read again. So the cache sends
-//! a *probe* instead, which reads only the node's `Stat`, until the node has shrunk or a back-off
-//! has passed.
+//! Suppose that the reply to `getData` of `/big` breaks every connection. The session detects that,
+//! and fails the read with [`Error::LostRepeatedly`]. But a cache rereads its nodes after each
+//! reconnect, so it would break the next connection too.
+//!
+//! `Quarantine` therefore suspends that read. In its place the cache sends an `exists`, called a
+//! *probe*. The read is allowed again once a probe shows a smaller node, or after a back-off.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -44,28 +46,27 @@ impl Quarantine {
         read.is_some_and(|read| read.read_kind == pending.read_kind && client.driver_time() < read.until)
     }
 
-    /// Begins, prolongs or ends the quarantine of a read, by its answer.
+    /// Suspends a read that has caused disconnects. Forgets it once it succeeds, or its node is
+    /// deleted.
     pub(super) fn handle_answer(&mut self, client: &Client, pending: &PendingRead, answer: &Answer) {
         let PendingRead { path, read_kind, .. } = pending;
         if let Answer::Refused(error @ Error::LostRepeatedly { .. }) = answer {
-            self.begin_or_prolong(client, pending, error);
+            self.suspend(client, pending, error);
             return;
         }
         let Some(read) = self.0.get(path) else { return };
-        // The quarantine ends if the node is gone, or if the same kind of read (node or child list)
-        // has succeeded.
-        let is_over = match answer {
+        let should_forget = match answer {
             Answer::Absent => true,
             Answer::Node(_) | Answer::Children(..) | Answer::Present => read.read_kind == *read_kind,
             Answer::Refused(_) | Answer::Lost => false,
         };
-        if is_over {
+        if should_forget {
             self.0.remove(path);
         }
     }
 
-    /// Quarantines a read for the next step of its back-off.
-    fn begin_or_prolong(&mut self, client: &Client, pending: &PendingRead, error: &Error) {
+    /// Suspends a read for the next delay of its back-off.
+    fn suspend(&mut self, client: &Client, pending: &PendingRead, error: &Error) {
         let read_kind = pending.read_kind;
         let (mut backoff, min_size) = match self.0.remove(&pending.path) {
             Some(earlier) if earlier.read_kind == read_kind => (earlier.backoff, earlier.min_size),
@@ -85,7 +86,7 @@ impl Quarantine {
         }
         let Answer::Node(node) = &answer else { return ProbeOutcome { answer, should_retry: false } };
         let Some(read) = self.0.get_mut(path) else {
-            // The quarantined node was deleted meanwhile, and this is a new one. `Present` makes
+            // The oversized node was deleted meanwhile, and this is a new one. `Present` makes
             // the cache read it.
             return ProbeOutcome { answer: Answer::Present, should_retry: true };
         };

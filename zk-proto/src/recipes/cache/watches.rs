@@ -20,7 +20,6 @@ use crate::client::Watcher;
 /// The node and kind of a watch.
 type WatchKey = (Arc<str>, ReadKind);
 
-/// A set of watches, by node and kind.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     watchers: BTreeMap<WatchKey, Watcher>,
@@ -91,7 +90,6 @@ impl Watches {
         }
     }
 
-    /// Removes all watches.
     pub(super) fn clear(&mut self) {
         self.watchers.clear();
     }

@@ -41,7 +41,7 @@ impl ContenderQueue {
         let prefix = self.new_node_prefix(session);
 
         // Of this client's concurrent `try_acquire` calls, only the first can get an exclusive
-        // lock. The others create no node.
+        // lock. While it holds `pending_try`, the others return without creating a node.
         let pending_try = if when_busy == WhenBusy::Return && self.is_exclusive(&prefix) {
             let max_holders = 1;
             let Some(pending) = PendingTry::begin(&self.client, session, &self.path, max_holders) else {
@@ -52,7 +52,6 @@ impl ContenderQueue {
             None
         };
         let (own, first_list) = self.create_and_list(session, &prefix).await?;
-        // A try counts as pending only until it has its node and its first list.
         drop(pending_try);
 
         // List again if the first list has failed, or may predate the node because the create was
@@ -98,13 +97,13 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // No tied node is older, but one was deleted since the list. If it was a write
-                // lock, its holder may have downgraded, and still holds the lock through a new read
-                // node. Only a new list shows that node.
+                // A tied node was deleted after `names` was read. Its owner may have downgraded,
+                // that is, replaced its write node with a read node. That read node would be ahead
+                // of `own`, and only a new list shows it.
                 Position::ListOutdated => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
-                    // The `czxid`s were just compared.
+                    // `position` has just found no older tied node.
                     tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
                 }
@@ -150,8 +149,10 @@ impl ContenderQueue {
         }
     }
 
-    /// Returns `None` if the standard recipe applies. A fast handover trusts an earlier list, which
-    /// is unsafe with names that lack a GUID: another node may have reused one since.
+    /// Returns the nodes to watch for a fast handover, or `None` if the standard recipe applies.
+    ///
+    /// A fast handover relies on the names in an earlier list. That is unsafe if names have no
+    /// GUID, because a listed name may belong to another node by now.
     fn ahead_for_fast_handover<'a>(&self, own: &OwnNode, names: &'a Children) -> Option<Ahead<'a>> {
         if !self.has_fast_handover || own.has_reusable_name() {
             return None;

@@ -14,17 +14,18 @@
 //!
 //! A contender holds the lock if no node is ahead of it, and its own node exists.
 //!
-//! **No node is ahead.** New nodes join the queue at the end. So a list that contains the waiter's
-//! node also contains every node that can be ahead of it. It does not matter whether the
-//! predecessor has released the lock, stopped waiting or lost its session. A waiter always lists
-//! again if its queue allows a [downgrade](crate::recipes::WriteGuard::downgrade), which inserts a
-//! node ahead. It also does so if names have no unique id: such a name can be reused, and then no
-//! longer identifies the listed node.
+//! **No node is ahead.** New nodes join the queue at the end. So if C's list showed only B ahead, C
+//! is first once B's node is deleted, for whatever reason. Two kinds of queue break this rule, and
+//! never use the fast handover:
 //!
-//! **The waiter's own node exists.** A read has found the node and set a watch on it. A connection
-//! delivers events in the order of the changes. So if the node had been deleted before the
-//! predecessor's, that event would have arrived first. The waiter relies on this only if all of the
-//! following conditions hold. Otherwise it asks the server again, which costs a round trip.
+//! * Queues that allow a [downgrade](crate::recipes::WriteGuard::downgrade), which inserts a node
+//!   ahead of the waiters.
+//! * Queues whose node names have no GUID, so that a later node can reuse a listed name.
+//!
+//! **The waiter's own node exists.** In step 2, C read its node and set a watch on it. A connection
+//! delivers events in the order of the changes. So if C's node had been deleted before B's, that
+//! event would have arrived first. C relies on this only if all of the following conditions hold.
+//! Otherwise it asks the server again.
 //!
 //! * The client has not reconnected since the read. After a reconnect, events arrive in any order.
 //! * The client is not closing, and the session cannot have expired yet. The server deletes the
@@ -153,7 +154,7 @@ pub(super) enum WaitOutcome<'a> {
     /// The waiter is known to be first, without another list.
     First(Box<OwnWatch>),
     ListAgain,
-    /// Step 2 of the fast handover.
+    /// List again, and watch both `likely_holder` and the waiter's own node.
     ListAndWatch {
         likely_holder: &'a str,
     },

@@ -60,11 +60,10 @@ impl ContenderQueue {
     /// Reads the nodes of all contenders, in queue order. Omits contenders that leave during the
     /// call (CURATOR-358). Returns an empty list if the queue's path is missing (CURATOR-436).
     pub(crate) async fn participants(&self) -> Result<Vec<Participant>, Error> {
-        self.client.with_request_timeout(self.participants_unlimited()).await
+        self.client.with_request_timeout(self.participants_without_timeout()).await
     }
 
-    /// As `participants`, without the client's request timeout.
-    async fn participants_unlimited(&self) -> Result<Vec<Participant>, Error> {
+    async fn participants_without_timeout(&self) -> Result<Vec<Participant>, Error> {
         let paths: Vec<String> = self.contenders().await?.iter().map(|name| child(&self.path, name)).collect();
         let reads: Vec<ResponseFuture<(Bytes, Stat)>> =
             paths.iter().map(|path| self.client.get_data(path).resend().send()).collect();

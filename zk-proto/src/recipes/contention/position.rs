@@ -19,9 +19,9 @@ pub(super) enum Position<'a> {
     Missing,
     First,
     After(&'a str),
-    /// The node seems to be first, but a tied node was deleted after the list was read. That may
-    /// have been a writer that downgraded. Its new read node is not in the list, and takes a lower
-    /// number to stay ahead of the tied nodes.
+    /// The node seems to be first, but a tied node was deleted after the list was read. Its owner
+    /// may have downgraded, that is, replaced its write node with a read node. That read node gets
+    /// a lower number than the tied nodes, so it is ahead. The caller must list again to see it.
     ListOutdated,
 }
 

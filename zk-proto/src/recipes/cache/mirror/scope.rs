@@ -1,7 +1,8 @@
 //! Which nodes of a tree are cached.
 //!
-//! A node is cached if callers see it, or if its children are cached. So a hidden node can have
-//! visible children.
+//! For example, a cache of the children of `/members` has `depth: 1` and `shows_root: false`.
+//! Callers see only `/members/a` and its siblings. But `/members` belongs to the scope too, because
+//! the cache has to list it.
 
 use core::fmt;
 use std::sync::Arc;

@@ -156,9 +156,8 @@ fn resync_waiting_for_the_root() -> Mirror {
     mirror
 }
 
-/// After a deletion event, the cache answers its own read with `Absent`, without a request. That
-/// can complete a resync, unless a later event has reported a new node at the path. The mirror
-/// would otherwise be complete without that node.
+/// A deletion event can give a resync its last answer: `Absent`, without a request. But if a later
+/// event reports a new node at that path, the resync must wait until that node is read.
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = resync_waiting_for_the_root();
@@ -177,9 +176,9 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     assert_eq!(visible(&mirror), [("/r", 12, 12)]);
 }
 
-/// A resync normally does not wait for reads that an event has caused. But if such a read lists
-/// `/r` before the resync reads `/r`, the resync finds the list up to date and skips it. So it has
-/// to wait for the children in the event's list.
+/// During a resync, a watch event makes the mirror list `/r`, which reveals `/r/c`. The resync does
+/// not list `/r` a second time. It must still wait for `/r/c`, although it normally does not wait
+/// for reads that an event has caused.
 #[test]
 fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     let mut mirror = loaded(WatchMode::PerNode);

@@ -136,8 +136,8 @@ impl NodeState {
         }
     }
 
-    /// Returns whether both are the same state of the same node. Unlike [`Self::revision`], a
-    /// `Revision` also has the timestamps, version and data length: restored servers reuse zxids.
+    /// Returns whether both are the same state of the same node. Servers that were restored from a
+    /// backup reuse zxids, so this also compares the timestamps, version and data length.
     fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Present { stat, .. }, Self::Present { stat: other, .. }) => {

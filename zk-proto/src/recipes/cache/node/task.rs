@@ -45,7 +45,7 @@ enum Input {
     End,
     State(State),
     NodeRead(Result<NodeRead, Error>),
-    /// The watch has fired, or the delay is over: read again.
+    /// The watch has fired, or the back-off is over.
     ReadAgain,
     /// The watch has ended with its session. The next session has to be waited for.
     SessionOver,
@@ -221,7 +221,7 @@ async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Optio
             None => pending().await,
         }
     };
-    let pause = async {
+    let backoff_over = async {
         match sleep {
             Some(sleep) => sleep.await,
             None => pending().await,
@@ -229,6 +229,6 @@ async fn wait_for_change(watcher: &mut Option<CheckedWatcher>, sleep: &mut Optio
     };
     first! {
         event = event => event.map_or(Input::SessionOver, |_| Input::ReadAgain),
-        slept = pause => slept.map_or(Input::SessionOver, |()| Input::ReadAgain),
+        slept = backoff_over => slept.map_or(Input::SessionOver, |()| Input::ReadAgain),
     }
 }
