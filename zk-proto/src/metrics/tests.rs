@@ -50,10 +50,10 @@ fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
     assert_eq!(hundred.longest(), 60_000 * MS);
 }
 
-/// A `SlowHistogram` is for rare events, so it saves memory with 32-bit counts.
+/// A `CompactHistogram` is for rare events, so it saves memory with 32-bit counts.
 #[test]
 fn a_slow_histogram_counts_like_a_full_size_one() {
-    let mut small = SlowHistogram::default();
+    let mut small = CompactHistogram::default();
     let mut large = Histogram::default();
     for nanos in [0, 1, 100_000, 100_001, 3_000_000, 10_000_000_000, u64::MAX] {
         small.record(nanos);

@@ -59,7 +59,7 @@ impl<T, W: Clone> Session<T, W> {
         let confirmed = self.last_confirmed().unwrap_or(now);
         // A driver that runs late sends its heartbeats late. If that explains most of the silence,
         // blame the program.
-        let past_lateness = self.history.late_since(confirmed);
+        let past_lateness = self.history.lateness_since(confirmed);
         let current_lateness = self.driver_lateness(now);
         let total_lateness = past_lateness + current_lateness;
         let silence = now.saturating_since(confirmed);

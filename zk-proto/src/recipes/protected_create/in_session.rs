@@ -90,7 +90,7 @@ impl ProtectedCreate<'_> {
         // The client may have a function that chooses the default ACL by path. Call it here with
         // the path that the program asked for, because it does not expect the `_c_<guid>-` prefix.
         let chosen_acl = match (request.acl, client.default_acl()) {
-            (None, Some(default)) => default.chosen_for(&client.root().to_server(request.path)),
+            (None, Some(default)) => default.override_for(&client.root().to_server(request.path)),
             _ => None,
         };
         // The request gets a timeout of its own, besides that of the whole call. If it times

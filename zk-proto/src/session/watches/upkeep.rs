@@ -128,7 +128,7 @@ impl<T, W: Clone> Session<T, W> {
         let watch_to_set =
             self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event);
         if let Some((path, since)) = watch_to_set {
-            self.submit_internal(OpCode::SetWatches, Internal::TrackerWatch(tracker), |out| {
+            self.submit_internal(OpCode::SetWatches, Internal::SetTrackerWatch(tracker), |out| {
                 encode_single_watch(&path, WatchKind::Child, since, out);
             });
         }
@@ -168,6 +168,6 @@ impl<T> Ready<T> {
     /// Returns whether the next reply is for a `setWatches` that adds one watch to existing ones.
     fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
-        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::TrackerWatch(_))))
+        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::SetTrackerWatch(_))))
     }
 }

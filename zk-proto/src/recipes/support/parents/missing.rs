@@ -149,7 +149,7 @@ impl<'a> AclSource<'a> {
         }
         let takes_default = client.default_acl().is_some_and(|default| match (self, role) {
             // A recipe's ACL yields only to a default for this specific path.
-            (Self::Recipe(_), Role::Parent) => default.chosen_for(path).is_some(),
+            (Self::Recipe(_), Role::Parent) => default.override_for(path).is_some(),
             // Otherwise, the client's general default counts too.
             _ => default.for_node(path).is_some(),
         });

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Delivery, Instant, LinkId, Server, Stage,
-    metrics::{Histogram, SlowHistogram},
+    metrics::{CompactHistogram, Histogram},
     session::DisconnectReason,
 };
 
@@ -42,8 +42,8 @@ pub(in crate::session) struct History {
 
 #[derive(Debug, Default)]
 struct Log {
-    /// For the metrics. A `SlowHistogram` is a compact histogram for infrequent events.
-    driver_lateness: SlowHistogram,
+    /// For the metrics.
+    driver_lateness: CompactHistogram,
     facts: Vec<Fact>,
     /// The connection that was lost, until the next one or the end of the session.
     lost: Option<Box<LostLink>>,
@@ -72,7 +72,7 @@ impl History {
 
     /// Returns the driver's total recorded lateness after `since`.
     #[cfg(feature = "recipes")]
-    pub(crate) fn late_since(&self, since: Instant) -> Duration {
+    pub(crate) fn lateness_since(&self, since: Instant) -> Duration {
         let facts = self.log.iter().flat_map(|log| &log.facts);
         let lateness = |fact: &Fact| if let FactKind::DriverLate(by) = fact.kind { Some(by) } else { None };
         facts.filter(|fact| fact.at > since).filter_map(lateness).sum()

@@ -237,15 +237,17 @@ impl<T, W: Clone> Session<T, W> {
         let xid = match internal {
             Internal::Auth(_) => xid::AUTH,
             // Both are `setWatches` requests, which have a reserved xid.
-            Internal::SetWatch { .. } | Internal::TrackerWatch(_) => xid::SET_WATCHES,
+            Internal::SetWatch { .. } | Internal::SetTrackerWatch(_) => xid::SET_WATCHES,
             _ => self.take_xid(),
         };
         let id = self.take_request_id();
         let watch_flag = false;
         let draft = self.send_queue.draft(xid, op, &Chroot::default(), None, watch_flag, encode);
         // Keep the frames of these requests, which are retried if the server throttles them.
-        let resend =
-            matches!(internal, Internal::SetWatch { .. } | Internal::TrackerWatch(_) | Internal::RemoveWatches { .. });
+        let resend = matches!(
+            internal,
+            Internal::SetWatch { .. } | Internal::SetTrackerWatch(_) | Internal::RemoveWatches { .. }
+        );
         let has_timeout = false;
         self.send_queue.push(draft, id, Owner::Session(internal), resend, has_timeout);
     }
