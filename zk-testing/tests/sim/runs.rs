@@ -1,13 +1,10 @@
 //! Runs the simulator on ranges of seeds, and tests the simulator itself: that it is deterministic,
 //! and that its checks detect misbehaving clients.
 //!
-//! A *workload* is what the simulated clients do. A run's [`Coverage`] counts what occurred, by
-//! class and name. `sized(quick, full)` selects `full` if `ZK_TEST_FULL` is set, as in CI.
+//! A *workload* is what the simulated clients do: `Mixed`, for example, makes every kind of call. A
+//! run's [`Coverage`] counts what occurred, such as each kind of fault.
 //!
-//! `Mixed` makes every kind of call, and `Sizes` reads and writes nodes of all sizes. `Holders`
-//! holds locks through faults, and `Load` holds them during bursts of requests.
-//!
-//! A run's *digest* is a hash that changes with the bytes and the timing of its requests.
+//! `sized(20, 300)` is 300 if `ZK_TEST_FULL` is set, as in CI, and otherwise 20.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -61,6 +58,7 @@ fn the_same_seed_gives_an_identical_run() {
         let differs = first.trace.iter().zip(&second.trace).find(|(first, second)| first != second);
         assert_eq!(differs, None, "seed {seed}");
         assert_eq!(first.trace.len(), second.trace.len(), "seed {seed}");
+        // The digest is a hash that covers the bytes and the timing of the run's requests.
         assert_eq!(first.digest, second.digest, "seed {seed}");
     }
 }
@@ -132,6 +130,7 @@ fn no_fault_is_injected_when_all_are_disabled() {
 }
 
 /// The *budget* is the largest reply and transaction that a client may make a server build.
+/// `Sizes` reads and writes nodes of all sizes.
 #[test]
 fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
     let mut small_replies = Config::default();
@@ -165,10 +164,11 @@ fn clients_work_with_a_small_jute_max_buffer() {
 #[test]
 fn recipes_allow_for_a_write_that_lands_after_a_sync() {
     let mut config = Config::default();
-    // With `StallUp`, one server of an ensemble can delay a write on its way to the leader. If the
-    // session has moved to another server meanwhile, the leader normally rejects that write. But
-    // the stalled server can delay a handshake of the session too. That moves the session back, so
-    // the leader accepts the write. The coverage counts this as "late-handshake".
+    // `StallUp` delays what one server sends to the leader. In a "late-handshake":
+    //
+    // 1. That server delays a session's handshake and one of its writes.
+    // 2. The session moves to another server, so the leader would reject the write.
+    // 3. The delayed handshake moves the session back, so the leader accepts the write.
     config.faults = Faults::NONE.with(Fault::StallUp);
     config.servers = 3..=3;
     // Enough seeds for each workload to meet a late handshake.
@@ -218,6 +218,7 @@ fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'stati
     failures.map(|failure| failure.violation.check).collect()
 }
 
+/// In `Load`, clients hold locks while they send bursts of requests.
 #[test]
 fn the_load_workload_fails_without_an_in_flight_limit() {
     let unlimited = Reconfigured {

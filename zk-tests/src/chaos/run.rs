@@ -1,8 +1,8 @@
 //! One chaos run: starts servers and clients, injects faults, and checks the history.
 //!
-//! The `Testbed` owns the servers, one client process for each runtime adapter, and the collector
-//! of their operations (the *history*). `Admin` is a separate client that creates the initial nodes
-//! and reads the final state.
+//! The clients run in child processes, one for each runtime, such as tokio. They report their
+//! operations to this process, which collects them in the *history*. After the last fault, the
+//! history is checked against each guarantee, for example that a lock has one holder at a time.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -94,8 +94,8 @@ fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violatio
 
 fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in checked {
-        // The guarantee about `sync`, recognized here by its description, cannot be checked during
-        // leader changes. Those may take up the whole run.
+        // Reads after a `sync` cannot be checked during leader changes, which may take up the whole
+        // run. So the guarantee that mentions `sync` may have no comparisons.
         let is_exempt = guarantee.contains("sync");
         if compared == 0 && !is_exempt {
             return Err(io::Error::other(format!("the run was too short to check that {guarantee}")));
@@ -189,8 +189,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
         }
     }
     // Ephemeral nodes of killed processes stay until their sessions expire. That takes one session
-    // timeout; the rest is a generous margin. The limit applies twice: `read_final_state` waits for
-    // the lock nodes, and `wait_until_childless` for the nodes below `EPHEMERALS`.
+    // timeout; the rest is a generous margin.
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
     let mut final_state = admin.read_final_state(timeout)?;
     testbed.collector.send_command(EXIT);

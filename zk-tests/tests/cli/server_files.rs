@@ -1,9 +1,11 @@
 //! `zk log` and `zk snapshot`, which read a server's transaction logs and snapshots.
 //!
 //! The files are zk-proto's test data, written by real servers of 3.4.13, 3.8.0 and 3.9.3. The
-//! zxids, session ids and counts below are those of these files. In the files of `OLD` and `NEW`,
-//! `/config/db` is created with `host=db1`, set to `host=db2`, and deleted. A multi creates
-//! `/config/m` with `m`, which then becomes `n`. The session that owns `/member` expires.
+//! zxids, session ids and counts below come from these files. Both `OLD` and `NEW` record that:
+//!
+//! * `/config/db` is created with `host=db1`, set to `host=db2`, and deleted.
+//! * A multi creates `/config/m` with the data `m`, which is then set to `n`.
+//! * The session that owns `/member` expires.
 //!
 //! A file's suffix is a zxid in hex: `log.16` begins at 0x16, and `snapshot.14` was taken at 0x14.
 
@@ -122,9 +124,10 @@ fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
-/// The 3.8.0 follower was down while a multi of a create and a delete failed at the delete. When it
-/// caught up, it logged both parts as errors, but with the create's original bytes. `zk` must
-/// report the error of the delete, and not read those bytes as an error code.
+/// A multi of a create and a delete failed at the delete. The 3.8.0 files come from a follower that
+/// was down at the time. When it caught up, it logged both operations as errors. But the first
+/// record still has the create's bytes in place of an error code. `zk` must ignore those bytes, and
+/// report the error of the delete.
 #[test]
 fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
     let log = run_offline(&["log", "--refused", &fixture_dir("3.8.0")]).ok();

@@ -1,5 +1,9 @@
 //! Runs a client's driver on a [`Cluster`](super::Cluster): implements [`Io`] with in-memory
 //! connections and tokio's timer.
+//!
+//! A test may sleep for an hour of virtual time, and simulating every heartbeat of that hour would
+//! be slow. So an idle client skips its heartbeats, and the server does not expire its session.
+//! When the driver next runs, both sides act as if the heartbeats had been exchanged.
 
 use std::{
     future::{pending, poll_fn},
@@ -31,17 +35,15 @@ use crate::server::ConnectionId;
 /// tasks. So those tasks first act on what they knew before the pause.
 const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 
-/// Drives the client `peer`, except while its process is *halted*: paused by a fault, or ended.
-///
-/// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
-/// quickly. The server does not expire the session meanwhile. `poll_timer` starts the skipping, and
-/// every poll of the driver stops it. Both sides then act as if the heartbeats had been exchanged.
+/// Runs the driver of the client `peer`, except while its simulated process is *halted*: paused by
+/// a fault, or ended.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
-    let caller_clock = install_clock(&mut driver, shared.clock);
-    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock };
+    let any_thread_clock = install_clock(&mut driver, shared.clock);
+    let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), any_thread_clock };
     let driving = pin!(client::drive(driver, io));
     let mut running = pin!(peer.lifecycle.run_unless_halted(driving, DRIVER_RESUME_DELAY));
     let ended = poll_fn(|cx| {
+        // `poll_timer` may have begun to skip heartbeats when the driver went to sleep.
         shared.lock().resume_heartbeats(peer.number);
         running.as_mut().poll(cx)
     });
@@ -62,7 +64,7 @@ fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant +
     driver.set_origin(clock.origin());
     driver.set_origin(clock.origin().into_std());
     let runtime = Handle::current();
-    let caller_clock = move || {
+    let any_thread_clock = move || {
         // Tokio's clock panics in the destructor of a thread-local, which aborts the process. Fall
         // back to real time there.
         if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
@@ -72,15 +74,14 @@ fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant +
         let _runtime_guard = runtime.enter();
         clock.now()
     };
-    driver.set_clock(caller_clock.clone());
-    Arc::new(caller_clock)
+    driver.set_clock(any_thread_clock.clone());
+    Arc::new(any_thread_clock)
 }
 
 struct ClusterIo {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    /// The cluster's clock, for any thread.
-    caller_clock: Arc<dyn Fn() -> Instant + Send + Sync>,
+    any_thread_clock: Arc<dyn Fn() -> Instant + Send + Sync>,
 }
 
 struct Stream {
@@ -144,7 +145,7 @@ impl Io for ClusterIo {
     }
 
     fn poll_timer(&self, timer: &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        let heartbeats = self.shared.lock().try_skip_heartbeats(&self.peer, &self.caller_clock);
+        let heartbeats = self.shared.lock().try_skip_heartbeats(&self.peer, &self.any_thread_clock);
         let deadline = match heartbeats {
             Heartbeats::Required => deadline,
             Heartbeats::SkippedUntil(non_heartbeat_deadline) => non_heartbeat_deadline,

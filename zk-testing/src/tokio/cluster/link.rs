@@ -24,8 +24,8 @@ use super::process::Lifecycle;
 const MAX_UNDELAYED_WRITES: u32 = 100;
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
-/// Keeps the number of requests low while a client polls for the end of a fault. It applies only
-/// under the fault-injecting runner `explore`: in other tests, `repeated_requests` stays zero.
+/// Keeps the number of requests low while a client polls, for example with `exists` in a loop.
+/// Polling is detected only under `explore`, which reruns a test with injected faults.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if they are at most this far apart. It exceeds [`BUSY_DELAY`], so
@@ -61,7 +61,7 @@ pub(super) struct FaultState {
     /// The newest transaction that the client may have seen.
     pub(super) last_seen_zxid: Zxid,
     pub(super) outage: Option<Outage>,
-    /// A session that the client cannot resume, although it exists (`Fault::Leftover`).
+    /// A session that still exists, but is reported as expired to the client (`Fault::Leftover`).
     pub(super) unresumable_session: Option<SessionId>,
 }
 
@@ -97,8 +97,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Appends a write of the client to `input`, and counts back-to-back writes. Returns the number
-    /// of bytes.
+    /// Appends a write of the client to `input`, and counts writes in a row. Returns the number of
+    /// bytes.
     pub(super) fn write(&mut self, chunks: &[IoSlice<'_>], now: Instant) -> io::Result<usize> {
         let before = self.input.len();
         for chunk in chunks {
@@ -109,8 +109,8 @@ impl Link {
             return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
         }
         // The polling delay is longer than `BUSY_GAP`, and must not reset the count either.
-        let is_back_to_back = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
-        self.writes_in_a_row = if is_back_to_back { self.writes_in_a_row.saturating_add(1) } else { 0 };
+        let is_in_a_row = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
+        self.writes_in_a_row = if is_in_a_row { self.writes_in_a_row.saturating_add(1) } else { 0 };
         Ok(self.input.len() - before)
     }
 
@@ -130,8 +130,10 @@ impl Link {
         (due > now).then_some(due)
     }
 
-    /// Delays the server's output until `silence` after the client last received bytes. The client
-    /// measures silence from that point too, so counting from now could make it disconnect.
+    /// Holds back the server's output until the client has received nothing for `silence`.
+    ///
+    /// The time counts from the last received bytes, as the client's read timeout does. Counting
+    /// from now could exceed that timeout.
     pub(super) fn slow_down(&mut self, silence: Duration) {
         self.slow_until = self.last_received + silence;
     }
@@ -170,7 +172,7 @@ impl Link {
         }
     }
 
-    /// Returns whether the server has kept the connection open, and no bytes are in flight.
+    /// Returns whether the server has kept the connection open, and no bytes are in transit.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_closed_by_server && self.input.is_empty() && self.to_client.is_empty()
     }

@@ -3,8 +3,9 @@
 //! `explore` runs a test once without faults, and then many times with different faults. The run's
 //! in-memory servers report each frame here, and get back the fault to inject, if any.
 //!
-//! A step at which a fault can be injected is a *fault point*, such as "request 3 of client 1".
-//! The run's [`FaultPlan`] says which points get which fault.
+//! Each request, watch event or reconnect becomes a *step*: one line of the run's report. A step at
+//! which a fault can be injected is a *fault point*. For example, the run's [`FaultPlan`] may say:
+//! at request 3 of client 1, lose the reply.
 
 mod describe;
 mod fault;
@@ -70,8 +71,7 @@ impl Step {
     }
 }
 
-/// A fault that takes time, kept to tell whether the test ended before its client had recovered.
-/// Both times count from the start of the run.
+/// A fault that takes time, such as a pause. Both times count from the start of the run.
 #[derive(Clone, Copy)]
 pub(super) struct LastingFault {
     pub(super) fault: Fault,
@@ -102,7 +102,7 @@ pub(super) struct Recording {
     /// Outside the mutex, because the panic hook sets it, and a thread may panic with `log` locked.
     cause: OnceLock<FailureCause>,
     failed: Notify,
-    /// Counts steps for the watchdog, which can thus check for progress without locking `log`.
+    /// Outside the mutex, so that the watchdog can read it without locking `log`.
     step_count: AtomicU64,
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
@@ -117,8 +117,7 @@ struct Log {
     /// A generous bound on when clients have recovered from all faults so far. Until then, polling
     /// does not count toward `fault_point_limit`.
     recovery_deadline: Duration,
-    /// The faults that take time, each with a closer estimate of its recovery. They affect no
-    /// limit, and only show whether the test ended before a client had recovered.
+    /// Used only to tell whether the test ended before a client had recovered.
     lasting: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
     process_names: Vec<String>,
@@ -160,8 +159,7 @@ impl Recording {
         fault_point_limit: usize,
         prints_panics: bool,
     ) -> Arc<Self> {
-        // A plan with an outage may name a first connect, so it needs those points even if the
-        // options exclude outages.
+        // A planned outage may begin at a first connect, which must then be a fault point.
         let plans_outage = plan.injections.iter().any(|injection| injection.fault == Fault::Outage);
         Arc::new(Self {
             records_first_connects: explores_outages || plans_outage,
@@ -398,8 +396,10 @@ impl Recording {
         !is_waiting_for_recovery && !is_test_setup
     }
 
-    /// A plan names points only by number. If this run has a different request there than the run
-    /// from which it was planned, the fault may not be applicable.
+    /// Returns the fault that is planned for `point`, if it can be injected there.
+    ///
+    /// A plan names points only by number. Request 3 may have been a write in an earlier run, but
+    /// be a read in this one. A fault that needs a write is then skipped.
     fn planned_fault(&self, point: FaultPoint, context: FaultContext) -> Option<Injection> {
         let injections = &self.plan.injections;
         injections.iter().copied().find(|planned| planned.point == point && planned.is_applicable(context))

@@ -95,15 +95,15 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
     let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
     let real = ensemble.server(0);
-    // To compare replies, the pair must know how far the real server's zxids are ahead. The new
-    // in-memory server starts at 0, so the lead is the real server's current zxid. A failed write
-    // reveals that without changing a node.
+    // To compare replies, the pair needs the offset between the two servers' zxids. The in-memory
+    // server starts at 0, so the offset is the real server's current zxid. A failed write reveals
+    // that zxid without changing a node.
     let mut probe =
         Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };
     let Zxid(last_zxid) = probe.call(OpCode::Delete, &request).header.zxid;
     // `create_nodes` will open a session on both servers, which takes a zxid on the in-memory one.
-    // A local session on the real server takes none, which reduces its lead by one.
+    // A local session on the real server takes none, which reduces the offset by one.
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let server_seed = 0;
     let memory = Server::new(Settings::Default.options(real), server_seed);

@@ -1,11 +1,10 @@
 //! Generates random steps for the comparison of the in-memory server with a real one.
 //!
+//! A *step* is one action of one client, such as "client 2 deletes `/a`". Both servers get it.
 //! There are few paths and few clients, so that requests conflict. Versions are mostly right and
-//! nodes mostly exist, so that requests succeed about as often as they fail. `chance` takes a
-//! percentage, and `weighted` takes `(weight, item)` pairs.
+//! nodes mostly exist, so that requests succeed about as often as they fail.
 //!
-//! A *step* is one action of one client, which both servers get. Requests are pipelined, except for
-//! a step that `runs_alone`.
+//! `chance` takes a percentage, and `weighted` takes `(weight, item)` pairs.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -231,8 +230,8 @@ impl StepGenerator {
 
     fn delete(&mut self, server: &Server) -> Body {
         let mut path = if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
-        // Mostly spare the quota definitions, so that quotas last long enough to be exceeded. Aim
-        // at `WITH_QUOTA`, the node that they limit, instead.
+        // Quotas must last long enough to be exceeded. So instead of a quota definition, usually
+        // delete the node that the quota applies to.
         if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
             path = Some(Text::from(choices::WITH_QUOTA));
         }
@@ -495,7 +494,7 @@ fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
     list.map(|list| list.into_iter().map(|path| path.or(substitute_for_null())).collect())
 }
 
-/// Returns whether a request must not be in flight together with others.
+/// Requests are normally pipelined. Returns whether this one must be the only one in flight.
 fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
     use OpCode::*;
     let options = servers.memory.options();
@@ -507,7 +506,7 @@ fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair
     let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
     // A server also closes the connection if authentication is missing, or a frame is too long.
     let lacks_required_auth = !options.required_auth.is_empty() && !servers.has_auth(client);
-    // The offset changes the zxids in the body, but not its length.
+    // Only the body's length matters here, so any zxid offset will do.
     let zxid_offset = 0;
     let body_bytes = body.encoded(op, damage, &servers.memory, zxid_offset).len();
     let is_too_long = body_bytes + HEADER_BYTES > options.jute_max_buffer;

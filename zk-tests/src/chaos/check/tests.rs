@@ -1,15 +1,13 @@
-//! Tests each checker of chaos runs with small histories that keep or break its guarantee.
-//!
-//! A history is a list of steps. Most are operations, whose times are in seconds:
+//! A chaos run records what clients do under faults. Checkers then search that history for violated
+//! guarantees. These tests give each checker small histories, built from steps such as:
 //!
 //! * `op(1, 7, 2..3, call, outcome)`: operation 1, of session 7, runs from second 2 to 3.
 //! * `write(1, 2..3, "/a", 10, 4)`: operation 1 sets `/a`, with zxid 10 and version 4.
 //! * `read(2, 7, 5, "/a", revision(10, 4, 1))`: operation 2, of session 7, reads that write at
 //!   second 5.
 //!
-//! Checkers go by these times, so the order of the steps does not matter. The *final state* is what
-//! the servers hold after the run. Each table row, and each `assert_violations`, begins with the
-//! number of violations that the checker must find.
+//! Checkers go by these times, so the order of the steps does not matter. Each table row, and each
+//! `assert_violations`, begins with the number of violations that the checker must find.
 
 use std::ops::Range;
 
@@ -54,6 +52,7 @@ fn observed(observation: Observation) -> Step {
     Box::new(|history| history.observations.push(observation))
 }
 
+/// Changes what the servers hold after the run.
 fn edit_final_state<T>(change: impl FnOnce(&mut FinalState) -> T + 'static) -> Step {
     Box::new(|history| {
         change(history.final_state.get_or_insert_default());
@@ -89,7 +88,7 @@ fn done() -> Outcome {
     Outcome::Done(Returned::Nothing)
 }
 
-/// The reply was lost, so the operation is *in doubt*: it may or may not have been applied.
+/// The reply was lost, so the operation may or may not have been applied.
 fn unknown() -> Outcome {
     Outcome::Unknown("lost".to_owned())
 }
@@ -318,7 +317,7 @@ fn an_item_of_a_queue_is_consumed_once() {
 
     // Item 1 is taken, item 2 remains, and item 3 may never have been stored.
     assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), final_items(&[2])]);
-    // Only a take that is in doubt may lose an item.
+    // Only a take with an unknown outcome may lose an item.
     assert_violations(1, check, [put(1, done()), final_items(&[])]);
     assert_violations(0, check, [put(1, done()), try_take(2, unknown()), final_items(&[])]);
     // An item appears twice, or was never put.
@@ -364,13 +363,13 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
         op(id, 7, times, Call::Get { path: path.into(), sync: true }, Outcome::nodes([revision(10, 1, 1)]))
     };
     // Read 3 overlaps the newer write, so it may be stale. Read 4 begins after that write, so it
-    // must be current. But a `sync` needs no quorum (ZOOKEEPER-1675), so a replaced leader can
-    // answer it with stale state. Such a leader exists from second 6, when read 4 ends, which
-    // counts as an overlap.
+    // must be current.
     let one_leader = || [write(2, 1..4, "/a", 20, 2), write(1, 2..3, "/a", 10, 1), stale(3, 3..5, "/a")];
     let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
     assert_violations(0, check_syncs, one_leader());
     assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
+    // A `sync` needs no quorum (ZOOKEEPER-1675), so a replaced leader can answer with stale state.
+    // Here one exists from second 6, just as read 4 ends. So read 4 may be stale too.
     assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a"), old_leader]));
 
     // Zxid `1 << 32` is the first of a new leader. The old one may still answer, so the checker
@@ -389,7 +388,8 @@ fn data_is_written_once_and_is_not_lost() {
     let written = revision(10, 1, 1);
     let written_again = revision(20, 2, 1);
 
-    // Write 2 is in doubt, so a read may show its data. An acknowledged write must not be lost.
+    // Write 2 has an unknown outcome, so a read may show its data. An acknowledged write must not
+    // be lost.
     let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
     assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
     assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);

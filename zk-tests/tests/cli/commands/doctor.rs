@@ -1,8 +1,9 @@
 //! `doctor`, on healthy servers and on servers with a problem.
 //!
-//! `zk doctor` probes each server and prints *findings*. Each has a name and a severity: `note`,
-//! `risk` or `problem`. A `Zk` runs the `zk` binary, and `in_memory()` returns one with its own
-//! server. `on_each_server` runs a test on an in-memory server, and in a chroot on a real one.
+//! `zk doctor` probes each server and prints *findings*, such as `server-down`. Each has a
+//! severity: `note`, `risk` or `problem`.
+//!
+//! A `Zk` runs the `zk` binary, and `in_memory()` returns one with its own server.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},

@@ -1,12 +1,10 @@
-//! Commands that run while `zk` holds a lock or leads: `lock` and `elect`. Two tests check that
-//! `watch` and `shell` also stop after forwarding a signal to such a command.
+//! `zk lock /a -- COMMAND` runs a command while it holds a lock, and `zk elect` while it leads.
 //!
-//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
-//! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
-//! runs a test on an in-memory server and on a real one, below a chroot with the given name.
+//! Most commands here are shell scripts that print a line and then wait for input. A test reads
+//! that line to know that the lock is held, and closes standard input to end the script.
 //!
-//! A test reads a script's first line to wait until it runs under the lock, and closes its standard
-//! input to end it.
+//! `zk.ok` runs the `zk` binary, asserts success, and returns the output. `fails` asserts an exit
+//! code and parts of standard error.
 
 use crate::prelude::*;
 
@@ -157,8 +155,9 @@ fn the_grace_period_ends_before_the_session_may_expire() {
     let paused = std::time::Instant::now();
 
     assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["signalled"; 2]);
-    // A guard is valid for three quarters of the session timeout: 15 s of 20 s. The signal is due
-    // the 4 s of `--grace` before that, so within 11 s. Allow 1 s of delay.
+    // Without replies, `zk` trusts the lock for three quarters of the session timeout: 15 s. The
+    // command needs its 4 s of `--grace` before that, so the signal is due within 11 s. Allow 1 s
+    // of delay.
     assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
 }
 

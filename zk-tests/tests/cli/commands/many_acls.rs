@@ -79,9 +79,9 @@ fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
     for child in 0..200 {
         Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
-    // With `--small-nodes`, the walk reads the children in a `multiRead`. When that times out, `/t`
-    // is already waiting for its ACL. `zk` must not request it: on an unresponsive server, that
-    // would take another timeout.
+    // With `--small-nodes`, the walk reads the children in a `multiRead`. When that times out, `zk`
+    // has read the data of `/t`, but not its ACL. It must not request the ACL now: on an
+    // unresponsive server, that would take another timeout.
     server.swallow_reply(OpCode::MultiRead);
 
     zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);

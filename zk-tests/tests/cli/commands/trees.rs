@@ -198,7 +198,7 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
     });
 }
 
-/// `--small-nodes SIZE` promises that no node has more data, which lets `zk` use `multiRead`.
+/// `--small-nodes SIZE` declares a maximum data size for all nodes, so `zk` can use `multiRead`.
 #[test]
 fn reads_are_batched_only_with_small_nodes() {
     let (server, zk) = in_memory();
@@ -286,7 +286,8 @@ fn ephemeral_nodes_are_not_copied() {
     let _owner = zk.hold_ephemeral("/t/e");
 
     let copied = zk.run("cp -r /t /u");
-    // The omitted node has advanced the counter of `/t`, which the export would warn about.
+    // Creating `/t/e` has advanced the counter that numbers the sequential children of `/t`.
+    // Without `--no-counters`, the export would warn about that too.
     let exported = zk.run("export --no-counters /t");
 
     assert_eq!(copied.code, Some(0));

@@ -90,7 +90,8 @@ fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
 fn data_may_begin_with_a_hash() {
     let (_server, zk) = in_memory();
 
-    // `#` begins a comment, unless it begins a longer word in the position of the data.
+    // `#ff0000` and `#0f0` are data, because they stand where the command expects it. A lone `#`
+    // there begins a comment, and so does `#green` after the data.
     zk.run_with_stdin("shell", "#colours\ncreate /c #ff0000\ncreate /d # none\ncreate /e\nset /e #0f0 #green\n").ok();
     zk.run_with_stdin("multi", "create /f #00f\n").ok();
 

@@ -1,6 +1,10 @@
-//! The precedence of security settings. From highest to lowest, the layers are: options on a line
-//! of `zk shell`, options of the process, environment variables, and Java properties.
-//! But if a shell line names a properties file, that file overrides the process's settings.
+//! Which security setting wins if `zk` gets several. For example, `--auth` overrides `ZK_AUTH`.
+//! Each source of settings is a *layer*. From highest to lowest:
+//!
+//! 1. A line of `zk shell`, including a properties file that the line names.
+//! 2. The options of the process.
+//! 3. Environment variables.
+//! 4. Java properties (`--client-config`).
 //!
 //! The last tests cover settings that `zk` cannot use. Such a setting is an error if ignoring it
 //! could weaken security, and causes at most a warning otherwise.
@@ -41,7 +45,7 @@ fn setting(option: &str, variable: &str, property: &str, value: &str) -> Setting
     }
 }
 
-/// Runs `whoami` once for each pair of layers, with `higher` in the upper layer and `lower` in the
+/// Runs `whoami` once for each pair of layers, with `higher` in the higher one and `lower` in the
 /// other. Skips a pair if a setting has no form for its layer. `name` names the temporary files.
 fn whoami_for_each_layer_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
@@ -258,7 +262,7 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
-    // `false` normally makes an unknown variable harmless, but with this name it asks for TLS.
+    // An unknown variable that is `false` is normally ignored. But "not disabled" asks for TLS.
     run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
     // The option gets the contents of a file instead of its name.
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();

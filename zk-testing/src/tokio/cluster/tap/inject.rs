@@ -1,7 +1,8 @@
 //! Applies an injected fault to an in-memory connection, its client and the server.
 //!
-//! A [`Tap`] sits between one connection and the server. Most faults set its `is_cut`: it then
-//! drops the server's frames, and the cluster closes the connection.
+//! A [`Tap`] passes frames between one connection and the server. For example, to lose the reply to
+//! a `create`, it forwards the request and sets `is_cut`. From then on it drops the server's
+//! frames, and the cluster closes the connection.
 
 use std::time::Duration;
 
@@ -98,9 +99,8 @@ impl Tap {
             Fault::Leftover => {
                 self.cut_off_client(Outage { until: expired_at, is_silent: false });
                 self.peer.fault_state().unresumable_session = Some(session);
-                // Restarts the old session's timeout at a future instant, so that it outlives the
-                // client's reconnect back-off. The tap renews it once more when the client gets a
-                // new session.
+                // The old session must still exist when the client reconnects, which may be some
+                // time after the outage. So postpone its expiry.
                 server.renew_session(session, expired_at + timeout);
             }
             Fault::Crashed => {
@@ -111,8 +111,7 @@ impl Tap {
     }
 
     /// Cuts the connection, and keeps the client from reconnecting during `outage`. Unlike
-    /// `Fault::Outage`, this affects only one client. Its dials hang if `outage.is_silent`, and are
-    /// refused otherwise.
+    /// `Fault::Outage`, this affects only one client.
     fn cut_off_client(&mut self, outage: Outage) {
         self.peer.fault_state().outage = Some(outage);
         self.is_cut = true;
@@ -150,9 +149,9 @@ impl Tap {
     /// advice in failure reports. `silence` is how long the client has received nothing.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
-            // `slow_down` counts from the last received bytes, so `silence` has already passed.
+            // The delay counts from the last received bytes, so `silence` has already passed.
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
-            // The former session of a crashed process keeps its nodes.
+            // The crashed process's ephemeral nodes stay until its session expires.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
             Fault::Expired => (timeout + tick, timeout),
             Fault::Paused | Fault::Outage => (timeout * PAUSE_IN_TIMEOUTS, timeout),

@@ -1,19 +1,10 @@
-//! Records the frames of a connection under `explore`, which reruns a test with injected faults.
+//! Intercepts the frames between a client and the in-memory server, to record them and to inject
+//! faults. It serves `explore`, which reruns a test with different faults.
 //!
-//! A [`Tap`] sits between a client's [`Link`] and the server. It reports each frame to the run's
-//! [`Recording`], which returns the fault that is planned for that frame, if any. [`inject`]
-//! applies that fault.
-//!
-//! Two faults need more help from the tap:
-//!
-//! * `Fault::Lagging` hides recent writes from a read. ZooKeeper never shows a client an older
-//!   state than it has already seen, so the tap tracks the client's `last_seen_zxid`.
-//! * `Fault::Leftover` tells a client that its session has expired, while the session's ephemeral
-//!   nodes stay. It marks the session as unresumable, and the tap makes the reconnect fail.
-//!
-//! The tap also detects a client that polls, such as one that calls `exists` in a loop until a
-//! fault ends. The link delays that client's replies in virtual time, so that far fewer requests
-//! have to be simulated until then.
+//! Suppose that a run is to lose the reply to a client's third request. The connection's [`Tap`]
+//! reports each request to the run's [`Recording`]. For the third, the recording returns
+//! `Fault::Lost`. The tap then forwards the request, but drops the reply. [`inject`] implements
+//! each fault.
 
 mod inject;
 
@@ -49,7 +40,7 @@ const RECENT_REQUESTS: usize = 8;
 struct PendingRequest {
     xid: i32,
     op: OpCode,
-    /// The request's entry in the recording.
+    /// The request's step in the recording.
     step: StepId,
 }
 
@@ -86,8 +77,8 @@ pub(super) struct Tap {
 
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
-        // On the wire, a recipe's periodic `exists` looks like one from the test. So ask the
-        // client, through its test hook `idling`, to keep a list of them for `detect_periodic`.
+        // Some recipes send `exists` on a timer. On the wire, that looks like a request from the
+        // test. So make the client list these requests, for `detect_periodic`.
         peer.idling.note_checks();
         Self {
             recording,
@@ -129,6 +120,8 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
+        // A client may poll until a fault ends, for example with `exists` in a loop. The link then
+        // delays its replies, so that far fewer requests have to be simulated.
         let has_changed_nodes = count_changes(server, zxid_before, /* limit */ 1) > 0;
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
@@ -193,11 +186,10 @@ impl Tap {
         FaultContext {
             is_closing: op == OpCode::CloseSession,
             is_write,
-            // This one includes pings and syncs, since it only serves to recognize a waiting
-            // client.
+            // Here, pings and syncs count as reads: repeating them also shows a waiting client.
             is_repeated_read: is_repeated && !is_write,
-            // `Fault::Lagging` has two variants: it hides all unseen changes, or only the newest.
-            // They differ only if there are at least 2, so there is no need to count further.
+            // `Fault::Lagging` hides either all changes that the client has not seen, or only the
+            // newest. So it only matters whether there are none, one, or several.
             unseen_changes: if can_read_stale_data { count_changes(server, last_seen, 2) } else { 0 },
             ..self.client_context(server)
         }
@@ -268,7 +260,8 @@ impl Tap {
         }
         let xid = (&frame[..]).try_get_i32().ok()?;
         if !self.is_cut {
-            // The frame may reveal anything that the server has applied so far.
+            // The frame may reveal anything that the server has applied so far. ZooKeeper never
+            // takes a client back to an older state, so no later fault may hide those changes.
             self.peer.fault_state().last_seen_zxid = server.zxid();
         }
         if xid == EVENT_XID && !self.is_cut {

@@ -1,8 +1,9 @@
 //! Sends a connect request to the in-memory server and to the real one, and compares their
-//! responses. A session has a different id and password on each.
+//! responses. In names, `memory` means the in-memory server.
 //!
-//! So responses are compared as lines of text, in which each server's `Normalizer` replaces the
-//! session id with a common number. In names, `memory` means the in-memory server.
+//! Each server chooses its own session ids and passwords, so the bytes differ. The test therefore
+//! numbers the sessions: 0x1a on one server and 0x7f on the other may both be session 3. It then
+//! formats each response as a line of text with that number, and compares the lines.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
@@ -51,10 +52,9 @@ impl ServerPair {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
-            // A real server that refuses with a connect response closes the connection afterwards.
-            // The request may have named a live session, with a wrong password. The close then
-            // makes the server forget which connection that session has. Wait for it, or it would
-            // race with the test's next step.
+            // After a refusal, a real server closes the connection. Wait for that, because the
+            // close can affect the test's next step. If the request had the id of a live session
+            // but a wrong password, the close makes the server forget that session's connection.
             if real_response.is_some() {
                 let pending_op = None;
                 compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, pending_op))?;
@@ -101,7 +101,8 @@ impl ServerPair {
             // There is no session to resume yet, so ask for a new one.
             RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
             RequestedSession::Existing { number, has_password: knows_password } => {
-                // The number wraps around: a shrunk sequence of steps may have fewer sessions.
+                // A failing test is rerun with steps removed, so this session may never have been
+                // opened. The number then wraps around.
                 let known = credentials_of(&self.sessions[number % self.sessions.len()]);
                 let passwd = if *knows_password { known.passwd.clone() } else { wrong_password() };
                 (known.id, passwd)
