@@ -83,7 +83,7 @@ pub(super) struct FaultySession {
     link: Option<Link>,
     /// When the servers begin to count the session timeout: at the client's last message, or at the
     /// end of an election, which may be in the future.
-    last_contact: Duration,
+    timeout_start: Duration,
     is_killed: bool,
     /// Whether the operating system reports which bytes were acknowledged.
     pub(super) reports_tcp_acks: bool,
@@ -122,7 +122,7 @@ impl FaultySession {
             wall_time: Duration::ZERO,
             time_suspended: Duration::ZERO,
             link: None,
-            last_contact: Duration::ZERO,
+            timeout_start: Duration::ZERO,
             is_killed: false,
             // Not every system reports them, so half of the runs do without.
             reports_tcp_acks: seed % 2 == 0,
@@ -182,7 +182,7 @@ impl FaultySession {
             // A new leader gives each session its whole timeout again. As a simplification, the
             // model counts that timeout from the last election in the schedule.
             let last_election = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap();
-            self.last_contact = last_election.to;
+            self.timeout_start = last_election.to;
         }
         self.skip_client_pauses();
         if self.wall_time != before && self.is_server_responsive() {
@@ -190,8 +190,8 @@ impl FaultySession {
         }
     }
 
-    /// Applies the one-time effects of the faults that begin exactly now. A fault that begins in
-    /// the middle of a skipped pause has only its lasting effects, through `is_active`.
+    /// Closes the connection or the session, if a fault that does so begins exactly now. This is
+    /// left out for a fault that begins in the middle of a stall or suspension.
     fn start_due_faults(&mut self) {
         for period in self.periods.clone() {
             if period.from != self.wall_time {
@@ -222,7 +222,8 @@ impl FaultySession {
         }
     }
 
-    /// Does what the server has left undone while it was unresponsive or time was skipped.
+    /// Closes the connection if the session has expired meanwhile. Otherwise, answers the requests
+    /// that are waiting.
     fn let_server_catch_up(&mut self) {
         if self.is_expired() && self.is_handshake_done() {
             self.close_from_server();
@@ -237,7 +238,7 @@ impl FaultySession {
     }
 
     fn is_expired(&self) -> bool {
-        self.is_killed || self.wall_time.saturating_sub(self.last_contact) > self.timeout
+        self.is_killed || self.wall_time.saturating_sub(self.timeout_start) > self.timeout
     }
 
     fn close_from_server(&mut self) {
@@ -324,7 +325,7 @@ impl FaultySession {
                 Handshake { timeout_ms, ..Handshake::default() }.frame()
             };
             link.is_handshake_done = true;
-            self.last_contact = self.last_contact.max(self.wall_time);
+            self.timeout_start = self.timeout_start.max(self.wall_time);
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
         }
     }

@@ -1,9 +1,7 @@
 //! Servers that break the protocol, and secrets that must not appear in logs.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
-//! server.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch.
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};

@@ -1,8 +1,12 @@
 //! `Session::valid_until`, the time until which the session cannot have expired, and the session's
 //! states during an outage.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
-//! is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! Suppose a request is sent at 10 s and answered at 12 s. The server has restarted the session
+//! timeout at 10 s or later. With a timeout of 30 s, the session lives until at least 40 s.
+//! `valid_until` subtracts a safety margin from that.
+//!
+//! Through a [`Pair`], each test plays both the application and the server. A *link* is one
+//! connection.
 //!
 //! A request counts as sent when the test takes it from the session, with `take_request` or
 //! `flush`. Arguments such as `'a'` are arbitrary tags that identify requests. Delays without a

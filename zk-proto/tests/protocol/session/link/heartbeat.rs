@@ -1,12 +1,11 @@
 //! When the session sends pings, and when it disconnects from a silent server.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
-//! server. The session timeout is 30 s unless a test sets another.
+//! The session timeout is 30 s here. A ping is then due 7.5 s after the last request, and the
+//! session disconnects after 20 s of silence.
 //!
-//! With that timeout, a ping is due 7.5 s after the last request, and the session leaves a server
-//! after 20 s of silence.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch. A
+//! *link* is one connection.
 //!
 //! `advance` runs the session's timers. `advance_clock_only` does not, as in a paused process.
 //!

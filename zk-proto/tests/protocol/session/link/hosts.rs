@@ -1,14 +1,14 @@
 //! The order in which servers are dialled, the back-off between dials, and moves to another server.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! With the list `a,b,c`, the client dials each of the three once, in random order. That is a
+//! *round*. If all three fail, it backs off and starts the next round.
 //!
-//! A *round* is one dial of each server in the list.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. A *link* is one connection. The default session
+//! timeout is 30 s.
 //!
-//! `pair.wait_for_dial()` advances the clock until the session wants a link, and returns its
-//! server. Calling it again returns the same dial. A `disconnect()` right after it makes that dial
-//! fail. The event `Suspended(Left)` means that the client has closed the connection itself.
+//! `wait_for_dial()` advances the clock until a dial is in progress, and returns its server. A
+//! `disconnect()` right after it makes that dial fail.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
         pair.disconnect();
         pair.wait_for_dial();
 
-        // The five dials are one round. Even the pause that ends it is at most `initial`.
+        // The five dials are one round. Even the back-off that ends it is at most `initial`.
         assert!(pair.now.saturating_since(now) <= Backoff::default().initial);
     }
 }
@@ -87,9 +87,9 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
         pauses.push(pair.now.saturating_since(before).as_millis());
     }
     for (round, pause) in pauses.into_iter().enumerate() {
-        // The default back-off grows from 100 ms to 2 s. Jitter shortens a pause by up to half.
+        // The default back-off grows from 100 ms to 2 s. Jitter shortens it by up to half.
         let longest = (100 << round).min(2_000);
-        // The message counts rounds from 1, so the first pause comes before round 2.
+        // The message counts rounds from 1, so the first back-off comes before round 2.
         assert!((longest / 2..=longest).contains(&pause), "{pause} ms before round {}", round + 2);
     }
 }
@@ -165,6 +165,7 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
     assert_eq!(pair.take_events(), ["Connected new"], "nothing is lost");
     pair.answer(&sent, &data_body(b""));
 
+    // `Left` means that the client has closed the connection itself.
     assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
     assert!(matches!(&*pair.wait_for_dial().host, "c" | "d"));
     pair.connect(&Handshake::default());

@@ -1,10 +1,8 @@
 //! Sessions that only one server knows (`localSessionsEnabled`).
 //!
-//! Other servers refuse such a session as expired. So after such a refusal, the client asks its
-//! *home* server, the one that it was last connected to, before it accepts the expiry.
-//!
-//! A session also reaches another server by a *move*, in which the client leaves its server on
-//! purpose. The tests check that a move is reported as a lost connection only if it is slow.
+//! Suppose a client has such a session on server `a`, and reconnects to `b`. `b` does not know the
+//! session, and refuses it as expired. Before the client believes that, it asks `a`. These tests
+//! call the server of the last connection *home*.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
@@ -26,6 +24,7 @@ fn connected_to_home() -> (Pair, Server) {
     (pair, home)
 }
 
+/// Makes the client leave its server on purpose.
 fn ask_to_move(pair: &mut Pair) {
     pair.with_session(|session| session.move_to_another_server());
 }
@@ -70,9 +69,11 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
     let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
     // Longer than a connection attempt may take, but shorter than the session timeout.
     let silent: Action = |pair| pair.advance(SECOND * 12);
-    // How the home server reacts, and the cause that the session then reports. If home answers
-    // without resuming the session, even as a read-only server, the session was probably closed. If
-    // home does not answer, it may have been local. The client can prove neither.
+    // Each row has the reaction of home, and the cause that the client then reports.
+    //
+    // If home answers but does not resume the session, the session was probably closed. A read-only
+    // handshake does not count as resuming it. If home does not answer, the session may have been
+    // local. The client can prove neither cause.
     for (answer, expected) in [
         (refuse, "ended-by-server"),
         (read_only, "ended-by-server"),
@@ -156,7 +157,7 @@ fn after_move_that_took(handshake_time: Duration) -> Pair {
     pair
 }
 
-/// Returns a session at another server than the preferred one, `c`, which has just refused it.
+/// Returns a session that has left home for the preferred server `c`, and was refused there.
 fn refused_by_the_preferred_server() -> Pair {
     let mut config = three_servers();
     config.preferred = Some(Preference::new(|server| &*server.host == "c"));

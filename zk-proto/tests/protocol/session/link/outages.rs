@@ -1,20 +1,13 @@
-//! How soon and how often clients redial after a disconnect. Every client must reconnect while the
-//! servers still have its session, but not all at the same moment. Slow servers must be reached
-//! too.
+//! How soon and how often clients redial after a disconnect. Every client must reconnect before its
+//! session expires, but not all at the same moment.
 //!
-//! A *round* is one dial to each server. By default, the back-off between rounds doubles from
-//! 100 ms to 2 s, and jitter takes off up to half. An attempt to connect gets up to a quarter of the
-//! session timeout. A server that stays silent may only be slow, so some later rounds give it two
-//! or four times as long.
+//! A client dials each server once, which is a *round*, and then backs off. By default, the
+//! back-off doubles from 100 ms to 2 s. Jitter shortens it by up to half.
 //!
-//! As expiry nears, the client shortens both back-offs and attempts, so that two more rounds fit
-//! into its *budget*. That is the remaining time, minus a reserve of a sixteenth of the session
-//! timeout for clock differences and delays. With 6 s of 10 s left, the budget is 5.4 s, and rounds
-//! start at most 2.7 s apart. This interval stops shrinking at a twentieth of the timeout (500 ms).
-//!
-//! Tests with an `Outage` simulate all servers. With a `Pair`, the test plays the server step by
-//! step. A *link* is one connection. `sized(a, b)` is `a` in a quick test run, and `b` if
-//! `ZK_TEST_FULL` is set.
+//! As expiry nears, the client hurries so that two more rounds fit. Suppose 6 s of a 10 s timeout
+//! are left. The client reserves 625 ms, a sixteenth of the timeout, for clock differences and
+//! delays. That leaves 5.4 s, so rounds start at most 2.7 s apart. This interval stops shrinking at
+//! 500 ms, a twentieth of the timeout.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +87,7 @@ struct Client<'a> {
     outage: &'a Outage,
     session: Session<(), ()>,
     now: Instant,
-    /// The link that was dialled last.
+    /// The connection that was dialled last.
     link: Option<LinkId>,
 }
 
@@ -161,9 +154,10 @@ impl Client<'_> {
     }
 }
 
-/// Near expiry, rounds are a twentieth of the timeout apart, so two fit into the last tenth. Silent
-/// and unreachable servers cannot use up that tenth: once they have timed out, their attempts
-/// together get only as much time as one attempt at a responsive server.
+/// Near expiry, rounds are a twentieth of the timeout apart, so two fit into the last tenth.
+///
+/// Silent and unreachable servers cannot use up that tenth. The client remembers which servers have
+/// timed out. Together, they get only as much time as one responsive server.
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
     use Behavior::{Silent, Unreachable};
@@ -176,6 +170,7 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
             Outage::new("a,b,c,d,e", timeout_ms).with("a", Silent).with("c", Unreachable).with("e", Unreachable),
         ];
         for outage in &outages {
+            // `sized` picks the larger number only if `ZK_TEST_FULL` is set.
             for seed in 0..sized(35, 300) {
                 // The connection breaks 0 to 32 % of the timeout after the last heartbeat. That
                 // covers the whole heartbeat interval, which is 25 %.
@@ -231,8 +226,9 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
         let hangs_since = client.now;
         let _replacement = client.wait_for_dial();
 
-        // An attempt gets a quarter of the session timeout, 7.5 s. Refusals must not double that to
-        // 15 s, as silence does. The bound lies between the two.
+        // A dial times out after a quarter of the session timeout, 7.5 s. A silent server may only
+        // be slow, so it can get 15 s in a later round. A server that refused connections must not
+        // get that extra time. The bound lies between the two.
         let hung = client.now.saturating_since(hangs_since);
         assert!(hung <= Duration::from_secs(10), "after {refused} refused connections, one hung for {hung:?}");
     }
@@ -246,7 +242,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     //
     // * After 1 s, the back-off has grown to 800 ms.
     // * After 4 s, it has reached its maximum of 2 s.
-    // * After 7 s, it is cut to about 1.2 s, half of the budget (3 s minus the reserve of 625 ms).
+    // * After 7 s, it is cut to about 1.2 s, which is (3 s left - 625 ms reserve) / 2.
     // * After 60 s, it is 2 s again. Only a restarted ensemble would still have the session.
     for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let outage_end = Duration::from_secs(outage_secs);
@@ -332,12 +328,12 @@ fn a_configured_back_off_of_zero_is_respected() {
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
-    // A running client keeps its attempts short while it may still save its session, so they fail
+    // A running client keeps its dials short while it may still save its session, so they fail
     // at a slow server. It may therefore need up to one session timeout longer than a new client. A
     // `Pair` has a session timeout of 30 s.
     //
-    // Each case has the server list, and the servers' delay in seconds. An attempt gets up to 7.5,
-    // 15 or 30 s, depending on the round, so only the longest is enough for these delays.
+    // Each case has the server list, and the servers' delay in seconds. A dial gets up to 7.5 s at
+    // first, and 15 or 30 s in some later rounds. Only 30 s is enough for these delays.
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
     for (list, delay_secs) in cases {
         let delay = delay_secs * SECOND;
@@ -368,7 +364,7 @@ fn a_running_client_gives_a_slow_server_the_whole_link_timeout() {
     assert_eq!(pair.session().link_deadline(pair.link_id()), Some(pair.now + 16 * SECOND));
 }
 
-/// Returns how long it takes to connect if every server needs `delay` to answer. Attempts with a
+/// Returns how long it takes to connect if every server needs `delay` to answer. Dials with a
 /// shorter time limit fail.
 fn time_to_connect(mut pair: Pair, delay: Duration) -> Duration {
     let began = pair.now;

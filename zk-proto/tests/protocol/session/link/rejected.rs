@@ -9,8 +9,8 @@
 //!
 //! Where a test allows 100 or more links, the number only has to be large enough for step 2.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
-//! is one connection to a server. `Handshake::default()` grants the session id `0x5E55`.
+//! Through a [`Pair`], each test plays both the application and the server. A *link* is one
+//! connection.
 
 use zk_proto::session::LossCause;
 
@@ -138,7 +138,7 @@ fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     assert_eq!((end, probes), (Some(End::Rejected), 2), "both of the new ones were asked");
 }
 
-/// Returns a session that has seen transaction 0x100 and is resumed.
+/// Returns a client that is about to resume a session, in which it has seen zxid 0x100.
 fn ahead_of_servers(list: &str) -> Pair {
     let credentials = SessionTicket {
         session: SessionId(0x5E55),

@@ -1,17 +1,15 @@
 //! Batched reads: the session sends consecutive queued reads as one `multiRead`, a *bundle*.
 //!
-//! Only reads with a declared maximum node size (`submit_small`) are bundled. Each still gets its
-//! own result, but the server has less work.
+//! Only reads from `submit_small` are bundled. With that call, the application declares how large
+//! the node can be. For example, it reads `/a` and `/b`, and declares 100 bytes for each. The
+//! server gets one request, written `(ab)` in these tests. Each read still gets its own result.
 //!
-//! A bundle can itself cause a disconnect, which must not fail its reads. So `submit_small` turns
-//! on `resend`, even for a read that ends up being sent alone. In contrast, a request from
-//! `Pair::submit` fails with `Lost` if it is in flight at a disconnect.
+//! A bundle can itself cause a disconnect, which must not fail its reads. So the session resends
+//! reads from `submit_small`, bundled or not. A request from `Pair::submit` fails with `Lost` if it
+//! is in flight at a disconnect.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
-//! The session timeout is 30 s unless a test sets another.
-//!
-//! The event `Suspended(Left)` means that the client has closed the connection itself.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. The session timeout is 30 s.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -407,6 +405,7 @@ fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     pair.refuse_as_unimplemented(&sent);
     pair.connect(&Handshake::default());
 
+    // `Left` means that the client has closed the connection itself.
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
     assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "="]);
     // A second, unrelated disconnect loses the write. The three unanswered reads are resent.

@@ -1,8 +1,7 @@
 //! Matching replies to requests, and their contents.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`.
 //!
 //! `answer` and `refuse` increment `pair.zxid`, and put the new zxid into the reply. An idle
 //! session sends a ping after 7.5 s.
@@ -188,8 +187,8 @@ fn only_replies_to_callers_advance_last_zxid() {
     let seen = pair.session().last_zxid();
     assert_eq!(seen, Zxid(pair.zxid));
 
-    // On a reconnect, `last_zxid` tells the server up to where the session has had its watch
-    // events. So an event's zxid must not count: more events of the same transaction may follow.
+    // After a reconnect, `setWatches` asks for the changes after `last_zxid`. One transaction can
+    // cause several events. If the first advanced `last_zxid`, a disconnect could lose the others.
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
@@ -203,7 +202,8 @@ fn only_replies_to_callers_advance_last_zxid() {
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
-    // More `setWatches` frames may follow this one, and their watches have not caught up yet.
+    // Many watches need several `setWatches` requests. The reply to one does not show that the
+    // watches in the others have got their missed events, so its zxid must not count either.
     let set_watches = pair.take_request();
     pair.zxid = 0x800;
     pair.answer(&set_watches, &[]);

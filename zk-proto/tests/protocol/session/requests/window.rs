@@ -1,19 +1,13 @@
-//! The *window* is the adaptive limit on requests in flight: a minimum of 32 reads, plus one for
-//! each read that was answered recently.
+//! The *window* is the adaptive limit on requests in flight. It keeps pings from waiting behind a
+//! backlog, and replies from piling up in the server's memory.
 //!
-//! "Recently" means within a sixteenth of the session timeout (about 1.9 s here) plus one round
-//! trip.
+//! Suppose 1,000 reads are queued. The session first sends 32, the minimum window. Each recent
+//! reply widens the window by one read. So once those 32 are answered, it sends 64, and then 128.
 //!
-//! The window keeps heartbeats from waiting behind a backlog, and replies from piling up in the
-//! server's memory. So the size of messages matters too:
+//! A reply is recent for one round trip plus a sixteenth of the session timeout. The timeout is
+//! 30 s here, so a sixteenth is about 1.9 s.
 //!
-//! * Request bytes have a window of their own, with a minimum of 32 times 16 KiB.
-//! * Large replies lower the minimum of 32 reads: to half if they average 32 KiB, to a third at 48
-//!   KiB, and so on. This moving average starts at zero, and each reply replaces 1/32 of it.
-//!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! Through a [`Pair`], each test plays both the application and the server.
 
 use crate::session::support::*;
 
@@ -95,7 +89,8 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
 fn one_large_reply_does_not_lower_the_minimum() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1);
-    // This raises the average to only 100 kB / 32, about 3 kB.
+    // The minimum falls once replies average 32 KiB. That moving average starts at zero, and each
+    // reply replaces 1/32 of it. So this reply raises it to only about 3 kB.
     complete_round_trip(&mut pair, NANOSECOND, &vec![0; 100_000]);
 
     queue_reads(&mut pair, 100);
@@ -115,8 +110,8 @@ fn large_replies_lower_the_minimum_while_they_are_recent() {
         pair.take_requests().len()
     };
 
-    // 32 replies move the average about two thirds of the way to 60 kB. 16 KiB fits twice into
-    // those 38 kB, which halves the minimum.
+    // 32 replies of 60 kB raise the moving average of the reply size to about 38 kB. An average of
+    // 32 KiB halves the minimum. It would take 48 KiB to cut it to a third.
     assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the minimum, and what was answered");
     // After more than 1.9 s without requests, the session forgets the replies and their average.
     assert_eq!(in_flight_after(3 * SECOND), 32, "the whole minimum");
@@ -130,7 +125,8 @@ fn large_writes_count_by_their_size() {
         pair.submit(&SetData { path: "/a", data: data.clone().into(), version: Version::Any }, 'w');
     }
 
-    // The window for request bytes starts at 524 kB. A request is sent while any room is left, so
-    // the sixth write still goes out. Answered bytes then add to the window, which doubles it.
+    // Request bytes have a window of their own, which starts at 32 * 16 KiB, or 524 kB. A request
+    // is sent while any room is left, so the sixth write still goes out. Each answered write then
+    // widens this window by its size.
     assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
 }

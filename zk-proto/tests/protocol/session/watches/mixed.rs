@@ -1,15 +1,13 @@
 //! One-shot and persistent watches on one path.
 //!
-//! A server has one watch table for data and one for children. Before 3.9, each keeps only the last
-//! mode that was set on a path, so a one-shot watch would replace a persistent one. The session
-//! therefore sends the read without its watch flag, and fires the one-shot watch from the events of
-//! the persistent one: the persistent watch *carries* it.
+//! Suppose `/a` has a persistent watch, and the application calls `getData` on it with a watch. A
+//! server before 3.9 keeps only the last mode set on a path, so the persistent watch would be lost.
+//! The session therefore sends the read without its watch flag. When the persistent watch reports a
+//! change, the session fires the one-shot watch itself: the persistent watch *carries* it.
 //!
 //! A recursive watch cannot carry a child watch, because it gets no events for children that the
-//! session may not read. So that child watch is set on the server too. It fires at whichever comes
-//! first: its own event, or the recursive watch's report of a created or deleted child.
-//!
-//! Once no watch on a path is needed, the session removes them all with `WatcherType::Any`.
+//! session may not read. So that child watch is set on the server, which stores child watches apart
+//! from data watches.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -46,9 +44,8 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
     // `withdraw` cancels a request. Normally, a request that is still queued is then never sent.
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
-    // But the `getChildren` was queued with its watch flag, because it followed a recursive watch.
-    // Sent alone, it would replace the persistent watch in the server's child table, and later
-    // child events would be lost.
+    // But a recursive watch cannot carry a child watch, so the `getChildren` was queued with its
+    // watch flag. On the server, it will end the persistent watch's `NodeChildrenChanged` events.
     //
     // So the session still sends the `addWatch`. The recursive watch reports created and deleted
     // children, from which the session derives the persistent watch's child events.
@@ -167,6 +164,7 @@ fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", release.event_zxid()));
 
         assert_eq!(pair.take_events(), ["once: NodeDataChanged /a"]);
+        // No watch on the path is needed any more, so one removal covers all types.
         assert_removes(&pair.take_request(), "/a", WatcherType::Any);
     }
 }
@@ -231,8 +229,7 @@ fn a_recursive_watch_that_was_dropped_in_flight_still_fires_one_shot_watches() {
     assert!(!sent[2].record::<GetDataRequest>().watch, "it would replace the recursive watch");
     sent.iter().for_each(|request| pair.answer(request, &stat_body()));
     assert_eq!(pair.take_events(), ["c: Ok", "r: Ok", "d: Ok"]);
-    // The recursive watch has replaced the child watch on the server, so the session sets the child
-    // watch again.
+    // The recursive watch has replaced the child watch on the server, so the session restores it.
     let sent = pair.take_request();
     assert_eq!(sent.op, OpCode::SetWatches);
     assert_eq!(sent.watch_paths().child, ["/a"]);

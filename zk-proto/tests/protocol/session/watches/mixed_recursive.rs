@@ -1,14 +1,11 @@
 //! A persistent and a recursive watch on one path.
 //!
-//! A server before 3.9 keeps only the last mode that was set on a path, so a persistent watch would
-//! replace a recursive one. To prevent that, the session requests the persistent watch as recursive
-//! too. That mode has no `NodeChildrenChanged` events, so the session derives them from the events
-//! of the children.
+//! Suppose `/a` has the recursive watch "tree", and the application adds the persistent watch
+//! "node". A server before 3.9 keeps only the last mode set on a path, so "node" would replace
+//! "tree". The session therefore requests "node" as recursive too.
 //!
-//! The server sends no events for children that the session may not read. To notice those too, the
-//! session sets a one-shot child watch. Each time before it sets that watch, it reads the parent's
-//! `cversion` with `exists`. `cversion` counts all changes of the child list, so if it has risen by
-//! more than the session has reported, the session emits another `NodeChildrenChanged`.
+//! The recursive mode has no `NodeChildrenChanged` events, so the session derives them. When the
+//! server sends `NodeCreated /a/b`, "node" gets `NodeChildrenChanged /a`.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -50,6 +47,7 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
     let tree = pair.watch(&recursive("/a"), '2', "tree");
     answer_expecting_recursive_mode_last(&mut pair);
     assert_both_watches_report_children(&mut pair);
+    // Unreadable children cause no events in recursive mode, but they do raise `cversion`.
     assert_eq!(pair.take_ops(), [OpCode::Exists], "the session checks for unreadable children");
 
     unwatch(&mut pair, tree).unwrap();
@@ -118,6 +116,12 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     assert_eq!(pair.take_events(), ["tree: NodeCreated /a/b", "node: NodeChildrenChanged /a"]);
 }
 
+/// A recursive watch gets no events for children that the session may not read. To notice those,
+/// the session also sets a one-shot child watch on `/a`.
+///
+/// That watch misses changes between firing and being set again. So before setting it, the session
+/// reads the `cversion` of `/a` with `exists`. If `cversion` counts more changes than the session
+/// has reported, "node" gets another `NodeChildrenChanged`.
 #[test]
 fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_children_too() {
     let persistent_first = [(persistent("/a"), "node"), (recursive("/a"), "tree")];

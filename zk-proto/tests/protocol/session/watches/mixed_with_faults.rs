@@ -1,13 +1,12 @@
-//! One-shot watches that rely on a persistent watch which is refused, withdrawn or lost.
+//! One-shot watches that depend on a persistent watch which is refused, withdrawn or lost.
 //!
-//! A server before 3.9 keeps only the last watch mode set on a path. So the session does not send a
-//! one-shot watch where a persistent one exists or is pending. It fires the one-shot watch from the
-//! events of that *carrier*. If the carrier fails, the session sets the one-shot watch separately,
-//! with setWatches. The server then fires it at once if the node has changed since that request's
-//! `relative_zxid`. A recursive watch can carry a data watch, but not a child watch.
+//! Suppose the application sends an addWatch for `/a`, and then a getData with a watch. Before 3.9,
+//! the second watch would replace the first on the server. So the session clears the watch flag of
+//! the read. It fires the one-shot watch itself, from the events of the persistent watch. That
+//! persistent watch is the *carrier*.
 //!
-//! Likewise, a persistent watch would replace a recursive one on the same path. So the session
-//! requests it as recursive too.
+//! If the server now refuses the addWatch, nothing watches `/a`. The session then sets the one-shot
+//! watch separately, with setWatches.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -203,8 +202,8 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
-    // The child watch is not carried, but the server may lack it briefly while it sets a recursive
-    // watch. So the session also fires it when the recursive watch reports a deleted child.
+    // A recursive watch cannot carry a child watch, because it misses unreadable children. But when
+    // it does report a deleted child, the session fires the child watch too.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
@@ -267,16 +266,16 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         if was_sent {
             assert!(pair.take_request().record::<GetChildrenRequest>().watch, "a recursive watch cannot carry it");
         }
-        // The recursive addWatch fails with the link. Later requests must act as if it had never
-        // been made: the child watch is carried, and another persistent watch keeps its own mode
-        // instead of being requested as recursive.
+        // The recursive addWatch fails with the connection. So the persistent watch can carry the
+        // child watch after all. And "second" can be sent in its own mode, since there is no
+        // recursive watch for it to replace.
         pair.disconnect();
         pair.watch(&persistent("/a"), '2', "second");
 
         pair.connect(&Handshake::default());
 
         let sent = pair.take_requests();
-        // The first request is the setWatches2 that restores the persistent watch.
+        // The first request is the setWatches2 that replays the persistent watch.
         let [_, children, second] = &sent[..] else { panic!("{sent:?}") };
         assert!(!children.record::<GetChildrenRequest>().watch, "the persistent watch carries it");
         assert_eq!(second.record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
@@ -292,8 +291,8 @@ fn a_persistent_watch_queued_for_3_9_does_not_replace_a_recursive_one_after_a_re
     pair.reconnect();
 
     let sent = pair.take_requests();
-    // The next server may be older than 3.9. So after the setWatches2 that restores the recursive
-    // watch, the queued watch is requested as recursive too.
+    // The first request replays the recursive watch. The new server may be older than 3.9, where a
+    // persistent watch would replace it. So the session requests "node" as recursive too.
     let [_, persistent] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!(persistent.record::<AddWatchRequest>().mode, AddWatchMode::PersistentRecursive);
 }

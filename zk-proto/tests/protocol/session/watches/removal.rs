@@ -1,10 +1,9 @@
 //! `Session::unwatch`: removing the last watch on a path also removes it on the server, even when
 //! that races with events, other watches and reconnects.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
-//! server. The session timeout is 30 s unless a test sets another.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch. A
+//! *link* is one connection.
 
 use super::Release::{self, Before3_9, Since3_9};
 use super::{EVENT_ZXID, NO_ZXID, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
@@ -38,7 +37,7 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
     }
 
     // Each back-off is over within 200 ms, and only one removal is retried after it. The server
-    // throttles as many retries as there are paths.
+    // throttles the first three retries too.
     for _ in 0..3 {
         assert_eq!(pair.take_ops(), []);
         pair.advance(Duration::from_millis(200));

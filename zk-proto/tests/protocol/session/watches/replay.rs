@@ -1,19 +1,18 @@
-//! After a reconnect, the session *replays* its watches with setWatches. Persistent watches get a
-//! `Resync` event, because they may have missed changes.
+//! A server forgets the watches of a closed connection. So after a reconnect, the session *replays*
+//! them: it sends their paths and its last zxid in setWatches requests.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events; `register_watch` uses `w`. The session
-//! does not decode these replies, so `stat_body()` can answer any request. A *link* is one
-//! connection to a server. The session timeout is 30 s unless a test sets another.
+//! Suppose `/a` has changed in between. The server then fires a one-shot watch on `/a` at once. It
+//! does not do so for a persistent watch, so the session gives each of those a `Resync` event.
 //!
-//! A busy server refuses setWatches with `ThrottledOp`. Those watches are *deferred*: the session
-//! sends them again after a back-off.
+//! Through a [`Pair`], each test plays both the application and the server. `register_watch` tags
+//! its watch `w`, so events read like `w: Resync /a`. The session does not decode reply bodies
+//! here, so `stat_body()` can answer any request. A *link* is one connection.
 
 use super::{persistent, recursive, register_watch, register_watch_on_missing_node};
 use crate::session::support::*;
 
-/// Long enough for the session to resend deferred watches.
+/// A busy server refuses setWatches with `ThrottledOp`. The session then defers those watches, and
+/// resends them within this time.
 const BACK_OFF: Duration = Duration::from_millis(200);
 
 #[test]
@@ -89,7 +88,7 @@ fn requests_wait_for_credentials_and_watches() {
 
 #[test]
 fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
-    // If the read overtook the frame that restores the watch on `/path/8`, its reply could show a
+    // If the read overtook the frame that replays the watch on `/path/8`, its reply could show a
     // change before the watch has reported it.
     let mut pair = with_one_small_frame_per_transmit();
     for n in 0..9 {
@@ -328,8 +327,9 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
 #[test]
 fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
     let mut pair = with_one_small_frame_per_transmit();
-    // The second of these does not fit into the first frame, so the replay pauses with this path's
-    // data watch marked as done. Once the path is removed, that mark must not apply to `/next`.
+    // Only the data watch on this path fits into the first frame. The session notes that it must
+    // skip the data watch when it continues. The test then removes both watches, so the replay
+    // continues at `/next`. It must not skip the data watch of that path.
     let removed = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),

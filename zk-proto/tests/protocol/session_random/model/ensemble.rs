@@ -129,7 +129,7 @@ impl Ensemble {
         }
     }
 
-    /// Returns the last transaction.
+    /// Returns the zxid of the last transaction.
     pub(crate) fn zxid(&self) -> i64 {
         self.zxid
     }
@@ -232,7 +232,7 @@ impl Ensemble {
         if self.nodes.contains_key(path) {
             return Err(ErrorCode::NodeExists);
         }
-        self.touch_child_list(parent)?;
+        self.record_child_change(parent)?;
         let node =
             Node { data: data.to_vec(), czxid: self.zxid, mzxid: self.zxid, pzxid: self.zxid, ..Node::default() };
         let stat = stat_of(&node);
@@ -242,7 +242,7 @@ impl Ensemble {
         Ok(record(&Create2Response { path: Some(path.into()), stat }))
     }
 
-    fn touch_child_list(&mut self, parent: &str) -> Result<(), ErrorCode> {
+    fn record_child_change(&mut self, parent: &str) -> Result<(), ErrorCode> {
         let parent = self.nodes.get_mut(parent).ok_or(ErrorCode::NoNode)?;
         parent.pzxid = self.zxid;
         parent.cversion += 1;
@@ -256,7 +256,7 @@ impl Ensemble {
             return Err(ErrorCode::NotEmpty);
         }
         self.nodes.remove(path).ok_or(ErrorCode::NoNode)?;
-        self.touch_child_list(parent)?;
+        self.record_child_change(parent)?;
         self.fire(connection, EventType::NodeDeleted, path);
         self.fire(connection, EventType::NodeChildrenChanged, parent);
         Ok(Bytes::new())

@@ -1,12 +1,13 @@
-//! Persistent watches, and removing watches, on servers that support neither.
+//! Watch operations that a server does not support.
 //!
 //! `removeWatches` needs ZooKeeper 3.5. Persistent watches need 3.6: `addWatch` sets them, and
-//! `setWatches2` *replays* (restores) them after a reconnect. A newer server lacks them too if it
-//! uses `WatchManagerOptimized`, and then answers both requests with `MarshallingError`.
+//! `setWatches2` replays them after a reconnect.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session. Each
-//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
-//! watch is tagged with a string, which prefixes its events.
+//! A newer server also lacks persistent watches if it uses `WatchManagerOptimized`. It answers
+//! `addWatch` and `setWatches2` with `MarshallingError`.
+//!
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
+//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch.
 
 use super::on_server_before_3_5;
 use crate::session::support::*;
