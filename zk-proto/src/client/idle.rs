@@ -1,18 +1,16 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! An idle client sends three kinds of requests on timers:
+//! Suppose that a test holds a lock for a simulated day. The client sends tens of thousands of
+//! requests in that time, which take seconds in a debug build. The cluster avoids all three kinds:
 //!
-//! * Heartbeats.
-//! * *Rechecks* (also `check` in names). A server sends no events for a node that the client may
-//!   not read, so a recipe polls its watched node with `exists`.
-//! * The `sync` with which the holder of a guard, such as a lock, confirms its session.
+//! * Heartbeats. The client's event loop, the driver, sleeps through them. Afterwards they count as
+//!   sent and answered.
+//! * The `sync` with which a lock holder confirms its session. The cluster suspends it.
+//! * *Rechecks*. A server sends no events for a node that the client may not read, so recipes poll
+//!   their watched nodes with `exists`. The cluster suspends that until an ACL denies reads.
 //!
-//! A simulated day has tens of thousands of them, which take seconds in a debug build. So the
-//! cluster suspends rechecks and syncs until an ACL denies reads. It also lets the driver sleep
-//! through heartbeats, and afterwards treats them as sent and answered.
-//!
-//! When the cluster injects faults, it must recognize these requests and spare them. They continue
-//! until a test ends, so a fault could come too late for the client to recover.
+//! The cluster also asks which requests are periodic, so that it injects no faults into them. They
+//! continue until a test ends, so a fault could come too late for the client to recover.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -93,7 +91,7 @@ impl Idling {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
         let counted_by_tasks = state.skipped_heartbeats.take()?.count;
-        // The session's `skip_heartbeats` looks back: it accounts for those that were due by `now`.
+        // Add the heartbeats that have become due since a task last counted them.
         let (newly_counted, last_sent) = state.session.skip_heartbeats(now);
         Some((counted_by_tasks + newly_counted, last_sent))
     }

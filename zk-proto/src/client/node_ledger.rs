@@ -1,16 +1,13 @@
 //! Records which ephemeral nodes of a session belong to recipes, and which of them are in use.
 //!
 //! Suppose that a client releases a lock, and the servers are then restored from an older backup.
-//! The lock's node is back, but no guard owns it. This *orphan* would block other clients until the
-//! session ends. So after each reconnect, a background task deletes the session's nodes that a
-//! recipe has created and that are not in use. There are two kinds of nodes:
+//! The lock's node is back, but no caller holds the lock. This *orphan* would block other clients
+//! until the session ends. So after each reconnect, a background task searches for orphans and
+//! deletes them. The ledger tells that task where to look, and which nodes to leave alone.
 //!
-//! * Most names contain a GUID. In a *tagged name*, it ends with a *tag*: a keyed hash of the
-//!   parent's path, by which the client recognizes its recipes' nodes. Such a node is in use while
-//!   it has an [`Ownership`].
-//! * Other names, such as those that the program chooses, reveal nothing. So the ledger records
-//!   where ([`Place`]) and at which zxids recipes have created them. Such a node is in use while it
-//!   has a [`NodeReservation`].
+//! Most nodes of recipes have a *tagged name*: it contains a GUID that ends with a keyed hash of
+//! the parent's path. The task recognizes them by that tag. For other nodes, such as those that the
+//! program names, the ledger records the path and when they were created.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,8 +26,8 @@ use crate::{SessionId, Zxid, hash::HashKey};
 /// longer finds orphans there.
 const MAX_PLACES: usize = 1024;
 
-/// The search for orphans lists the children of up to this many parents; a semaphore uses two. If
-/// there are more, it lists all ephemeral nodes of the session instead.
+/// The search for orphans lists the children of up to this many parents. If there are more, it
+/// lists all ephemeral nodes of the session instead. Two are enough for one semaphore.
 const MAX_PARENTS: usize = 2;
 
 /// Where recipes have released nodes, and so where the search for orphans must look.
@@ -62,7 +59,7 @@ pub(crate) enum Place {
     Node(String),
     /// Sequential nodes, at this path plus a number.
     SequentialPrefix(String),
-    /// A work queue's claims below this path. Their GUID is in their data.
+    /// The children of this path, with which a work queue's consumers claim entries.
     ClaimsBelow(String),
 }
 
@@ -91,8 +88,8 @@ impl fmt::Debug for NodeLedger {
 impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
-        // Recipes record a `Place::Node` when they release its node. They record the other kinds
-        // earlier, and dropping the `Ownership` or `NodeReservation` then updates `released`.
+        // A recipe records a single node only when it releases it, so the node may become an orphan
+        // from now on. Recipes record the other kinds while their nodes are still in use.
         if matches!(place, Place::Node(_)) {
             self.released = Released::Anywhere;
         }
@@ -165,8 +162,8 @@ impl Client {
     }
 }
 
-/// Reserves a node for one of the client's callers, until it is dropped. For nodes whose name does
-/// not show their owner. Does not keep the session open.
+/// Marks a node without a tagged name as in use by one caller, until it is dropped. Does not keep
+/// the session open.
 #[derive(Debug)]
 pub(crate) struct NodeReservation {
     shared: Arc<Shared>,

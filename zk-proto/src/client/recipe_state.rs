@@ -10,8 +10,9 @@ use crate::{Instant, SessionId, Zxid};
 
 #[derive(Debug, Default)]
 pub(super) struct RecipeState {
-    /// The session and `czxid` of each [reserved](super::NodeReservation) node. Its name does not
-    /// show its owner, so another caller could otherwise mistake it for its own.
+    /// The session and `czxid` of each node that a caller has [reserved](super::NodeReservation).
+    /// The names of these nodes do not show their owner, so two callers could otherwise use the
+    /// same one.
     pub(super) reserved_nodes: BTreeSet<(SessionId, Zxid)>,
     /// Wakers that tell recipes that the client has ended. Each is taken when it is woken.
     pub(super) end_hooks: Option<Box<Slots<Option<Waker>>>>,
@@ -32,7 +33,8 @@ pub(super) struct RecipeState {
     /// Servers keep recent transactions in memory, so recipes limit their average size. Smaller
     /// transactions earn this credit, in bytes, and larger ones spend it.
     pub(super) write_credit: u32,
-    /// Counts the active bulk jobs, such as cache loads: each holds a clone.
+    /// Each active bulk job, such as a cache load, holds a clone. The reference count thus shows
+    /// how many are running.
     pub(super) job_counter: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,

@@ -58,7 +58,8 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     _ = IdQueue::new(client, "/id_queue/a")?.put("id", b"").await?;
     let work = WorkQueue::new(client, "/work_queue/a")?.divert_after(1);
     _ = work.put_all(&[b"1", b"2", b"3"]).await?;
-    // Create a dead letter (the nacked item), a requeued entry, and a claim that stays.
+    // Each of these creates a node: `nack` moves the first entry to the dead letters, the second
+    // entry is queued again, and the third stays claimed.
     work.take().await?.nack().await?;
     _ = work.take().await?.requeue_at_tail().await?;
     let delivery = work.take().await?;
@@ -156,8 +157,8 @@ fn transactions_and_time_leases_accept_an_acl() {
     run_with(with_default_acl, async |env| {
         let written = transact_owned(&env.client, RetryPolicy::never(), async |mut nodes| {
             nodes.write("/a", "1")?;
-            // The ACL applies to the earlier write too, and the read shows that setting it keeps
-            // that write.
+            // The ACL applies to the earlier write too. The read checks that `acl` has not
+            // discarded that write.
             nodes.acl(&marked_acl(1));
             nodes.read("/a").await
         });

@@ -1,9 +1,12 @@
 //! Decides when the driver, the client's event loop, may sleep.
 //!
-//! Before it sleeps, the driver writes its output, and checks which connections (links) are wanted
-//! and when its next deadline is. It unlocks the client's state after each step. If a caller then
-//! submits a request with an earlier deadline, the driver would oversleep. So a change while the
-//! driver is awake marks both checks as outdated. A sleeping driver is woken, and repeats them.
+//! Before it sleeps, the driver writes its output and makes two checks: which connections (links)
+//! the session wants, and when the next deadline is. It unlocks the client's state in between.
+//!
+//! Suppose that the driver has just found its next deadline to be in 3 s. Another thread now starts
+//! a timer of 1 s. It cannot wake the driver, which is not asleep yet, so the timer would fire
+//! late. The thread therefore marks both checks as outdated, and `try_park_driver` sends the driver
+//! through its loop again.
 
 use core::task::Waker;
 
@@ -15,8 +18,8 @@ pub(super) struct DriverSleep {
     /// `Some` while the driver sleeps. While awake, the driver keeps the waker itself, as
     /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
-    /// Whether a caller has changed the state since the driver last tried to sleep. Each try clears
-    /// it, so that even a loop that never makes one of the checks can sleep.
+    /// Whether a caller has changed the state since the last `try_park_driver`. The two flags below
+    /// count only while this is set. Otherwise an event loop that omits a check could never sleep.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,

@@ -21,8 +21,8 @@ impl ClientState {
     }
 
     fn distribute_pending(&mut self, wakes: &mut DeferredWakes) {
-        // A closing client waits for its background tasks, and an event may end the last one.
-        // `close_if_drained` then closes the session, which queues more events: hence the loop.
+        // `close_if_drained` closes the session if the client is closing and has no background task
+        // left. That queues more events, hence the loop.
         while self.distribute_once(wakes) {
             // The send queue may have room again. Callers that wait for it are served in order.
             self.wait_queue.wake_first(wakes);
@@ -100,23 +100,24 @@ impl ClientState {
         }
     }
 
-    /// Counts connections, so that recipes can detect a reconnect. Also starts a search for nodes
-    /// that recipes have already deleted: servers restored from a backup may have them again.
+    /// Counts connections, so that recipes can detect a reconnect.
+    ///
+    /// Also starts a search for *orphans*: ephemeral nodes that recipes have deleted, but that
+    /// servers restored from a backup have again. The ledger records where to look for them.
     #[cfg(feature = "recipes")]
     fn update_recipe_state(&mut self, state: &State, wakes: &mut DeferredWakes) {
         if matches!(state, State::Connected { .. }) {
             self.recipes.connection_count += 1;
         }
-        // The ledger lists the recipes' ephemeral nodes. Most clients have none.
-        let Some(recipe_nodes) = &mut self.recipes.ledger else { return };
+        let Some(ledger) = &mut self.recipes.ledger else { return };
         match state {
             State::Connected { read_only: false, .. } => {
-                if let Some(task) = recipe_nodes.orphan_search_task(self.shared.clone()) {
+                if let Some(task) = ledger.orphan_search_task(self.shared.clone()) {
                     self.task_queue.add(task);
                     self.wake_driver(wakes);
                 }
             }
-            State::Ended(_) => recipe_nodes.end_session(),
+            State::Ended(_) => ledger.end_session(),
             State::Connected { .. } | State::Connecting | State::Suspended { .. } | State::PresumedLost => {}
         }
     }

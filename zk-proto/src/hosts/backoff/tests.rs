@@ -2,7 +2,7 @@
 //!
 //! A *round* is one dial of each server. By default, the delay within a round is 0 to 100 ms. After
 //! a whole round has failed, the upper bound is 100 ms, and doubles with each further round up to
-//! 2 s. Jitter shortens that pause by up to half.
+//! 2 s. Jitter shortens that delay by up to half.
 
 use super::*;
 

@@ -1,8 +1,7 @@
 //! Tests that clients spread evenly over the servers again after the server list has changed.
 //!
-//! Each client decides at random whether to move, and where. *Kept* servers are in both lists, and
-//! *added* ones only in the new list. A `Rotation` chooses one client's servers: `replace` gives it
-//! a new list and returns whether it must move, and `next` picks the server to dial.
+//! For example, when three servers are added to six, a third of the clients should move to them.
+//! Each client decides that at random. Servers that are in both lists are called *kept*.
 //!
 //! `hosts(0..3)` is the list of the servers h0, h1 and h2.
 
@@ -101,7 +100,8 @@ fn clients_that_never_dialled_spread_over_the_new_list() {
     clients.assert_balanced("at first");
 }
 
-/// Many clients, each with its own random numbers.
+/// Many clients, each with its own random numbers. A `Rotation` chooses one client's server:
+/// `replace` gives it a new list and returns whether it must move, and `next` picks the server.
 struct Clients {
     list: Servers,
     rotations: Vec<(Rotation, Rng)>,

@@ -1,7 +1,8 @@
 //! Applies a new server list, and decides whether the client stays with its server.
 //!
-//! Some clients move to even out the load. Such a client dials the servers in a special, random
-//! order, called a [`migration`](crate::hosts::migration).
+//! A client must move if its server was removed. It may also move to even out the load: when three
+//! servers become four, each client moves with a probability of 1/4. A
+//! [`migration`](crate::hosts::migration) is the random order in which it then dials the servers.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -24,9 +25,8 @@ impl Rotation {
     /// To move, the caller leaves the current server, connected or not, and dials the one that
     /// `next` returns. A client stays only with a server that is in the new list too.
     pub(crate) fn replace(&mut self, list: &Servers, rng: &mut Rng) -> bool {
-        // The decision is about the server that carries this client's load: the current one, or
-        // else the one that it would dial next. That one was chosen out of turn (`next_override`),
-        // or is drawn from an earlier migration. A client with neither has no server to leave.
+        // Find the client's server. If it has none right now, use the one that it is about to dial.
+        // That is either fixed already (`next_override`), or the next in an unfinished migration.
         let old_index = self.current.or(self.next_override).or_else(|| self.next_in_migration(rng));
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
@@ -92,8 +92,8 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // New servers restart the count. A count of 0 means "connected", so a client that is still
-        // dialling restarts at 1.
+        // Added servers restart the dial count. A client that is still dialling restarts at 1,
+        // because 0 means "connected".
         self.dials_since_connect =
             if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
         ListChange { kept, added }

@@ -1,9 +1,9 @@
 //! Tests that `BufferPool` reuses the memory of large frames.
 //!
-//! Socket reads fill the caller's buffer `input`, and a frame is a slice of that buffer. When a
-//! large frame is complete, the pool expects another of the same size. So it takes the used buffer
-//! back, and at once *lends* the caller another, by swapping it into `input`. It can lend a buffer
-//! again only after the frames in it were dropped.
+//! Suppose that a client reads many nodes of 300 kB. The first reply arrives in the caller's buffer
+//! `input`, and its frame is a slice of that buffer. The pool keeps the buffer, and at once *lends*
+//! the caller a second one for the next reply, by swapping it into `input`. Once the first frame is
+//! dropped, the pool can lend the first buffer again.
 //!
 //! The tests recognize a reused buffer by the address of its frame. On the wire, a frame has a
 //! 4-byte length and a payload, here filled with an arbitrary 7.

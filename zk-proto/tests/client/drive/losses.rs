@@ -177,8 +177,9 @@ fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
     }
 }
 
-/// Servers close connections during an election too. But a server that is probed then says that it
-/// has no leader, while the load balancer says nothing.
+/// Servers close connections during an election too. To tell the two apart, the client asks for the
+/// server's state on an extra connection, a *probe*. A server would answer that it has no leader,
+/// while the load balancer says nothing.
 #[test]
 fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
@@ -194,7 +195,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let report = driven.client.last_loss().unwrap();
     assert_eq!(report.cause.name(), "handshakes-closed", "{report:#}");
     assert!(!report.is_certain, "{report:#}");
-    // A probe is an extra connection that asks for the server's state. `dials` does not count it.
+    // `dials` does not count probes.
     let metrics = driven.client.metrics();
     assert_eq!(driven.net.dialled().len() as u64, metrics.dials + 1, "one probe for the whole outage");
 }

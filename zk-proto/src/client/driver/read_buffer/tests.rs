@@ -1,15 +1,15 @@
-//! Tests of `ReadBufferSizer`, which chooses how much spare capacity (*room*) a socket read gets.
+//! Tests `ReadBufferSizer`, which chooses how much spare capacity (*room*) a socket read gets.
 //!
-//! A new sizer is *idle*, with a target of 64 bytes (`IDLE_ROOM`). Each read that fills the room
-//! raises the target: first to 1 KiB (`MIN_ROOM`), then fourfold, up to 256 KiB (`MAX_ROOM`). A
-//! read is *small* if it uses at most a quarter of the target. 16 small reads in a row lower the
-//! target by one step, but not below `MIN_ROOM`.
+//! A new connection gets 64 bytes (`IDLE_ROOM`), enough for heartbeats. When a large reply arrives,
+//! each read fills the room, and the sizer raises its target: first to 1 KiB (`MIN_ROOM`), then
+//! fourfold, up to 256 KiB (`MAX_ROOM`). When the load ends, the target shrinks again.
 
 use super::*;
 
 const HEARTBEAT_REPLY_BYTES: usize = 20;
 const CONNECT_RESPONSE_BYTES: usize = 41;
-/// Shrinking from `MAX_ROOM` to `MIN_ROOM` takes four steps, or 64 small reads.
+/// A read is small if it uses at most a quarter of the target. 16 small reads in a row divide the
+/// target by four, so it takes 64 to get from `MAX_ROOM` to `MIN_ROOM`.
 const ENOUGH_READS_TO_SHRINK: usize = 100;
 
 /// Reads this many bytes in as few reads as the sizer allows, consumes them, and returns the
@@ -28,8 +28,7 @@ fn read(sizer: &mut ReadBufferSizer, input: &mut BytesMut, mut bytes: usize) -> 
     reads
 }
 
-/// After 16 small reads in a row, the sizer frees the buffer, but only if it is more than one
-/// growth step above the target.
+/// The sizer tolerates a buffer of up to four times its target, and frees only a larger one.
 #[track_caller]
 fn assert_has_shrunk(input: &BytesMut) {
     let max_kept = ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM;
@@ -57,9 +56,8 @@ fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
     read(&mut sizer, &mut input, CONNECT_RESPONSE_BYTES);
-    // These replies fit into `IDLE_ROOM`, so the buffer must stay that small. As in the driver,
-    // each heartbeat's timer calls `shrink_if_quiet`. It acts from the second call on, when it
-    // knows that only a heartbeat has arrived since the first.
+    // The driver calls `shrink_if_quiet` whenever its timer fires. That judges the traffic since
+    // the previous call, so the test needs two calls.
     for _ in 0..2 {
         sizer.shrink_if_quiet(&mut input);
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
