@@ -106,10 +106,10 @@ macro_rules! conformance_group {
 
 /// Expands to `$body` if a scenario runs in `$setting`, and to nothing otherwise.
 ///
-/// It takes two lists: one for the scenario's whole group, and one for the scenario itself. Their
-/// items say what is tested (a `Layer`) and what is required (`Need`s). For example,
-/// `[Recipe] [Ensemble]` tests a recipe and requires an ensemble. The macro joins the lists, checks
-/// the first item, and then calls itself with the rest.
+/// For example, `Memory [Recipe] [Ensemble] { … }` expands to nothing: the scenario needs an
+/// ensemble, and `Memory` has none. The first list describes the scenario's group, and the second
+/// the scenario itself. The macro joins them, checks the first item, and calls itself with the
+/// rest.
 ///
 /// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]

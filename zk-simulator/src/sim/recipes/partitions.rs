@@ -1,15 +1,12 @@
-//! The [`Partitioner`] workload: members join a group, work on the partitions that it assigns to
-//! them, release those, and leave. A lock protects each partition.
+//! The [`Partitioner`] workload: the members of a group divide partitions among themselves.
 //!
-//! Two members must never hold the same partition, and the fencing tokens that holders write must
-//! never decrease. *At rest*, after all faults have ended, every partition must have one holder,
-//! and the partitions must be spread evenly.
+//! For example, two members hold three and two of five partitions, each under a lock. When a third
+//! member joins, some partitions must be released before it can get them.
 //!
-//! In some runs, members are configured with different sets of partitions. Each must then report
-//! those with the other set as its `dissenters`.
+//! Members join and leave at random, and two must never hold the same partition. Once the faults
+//! have ended, every partition must have one holder, and the partitions must be spread evenly.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload. It
-//! also checks the tokens in the `/guarded*` nodes.
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -32,7 +29,8 @@ const PATH: &str = "/shared";
 
 const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 
-/// The node that each partition guards.
+/// The holder of a partition writes its fencing token to the node with the same index. `script`
+/// checks that the tokens never decrease.
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
@@ -91,8 +89,9 @@ impl Workload for Partitions {
     }
 }
 
-/// The sets that a member can be configured with. They have the same size, so the recipe must
-/// compare partition names to notice a disagreement.
+/// In some runs, members disagree about which partitions exist: each uses one of these sets. It
+/// must report the members with the other set as `dissenters`. Both sets have the same size, so the
+/// recipe must compare the names.
 const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
 
 /// A membership that has not ended.
@@ -121,8 +120,7 @@ struct PartitionScript {
     members: Registry<Member>,
     /// Which member has which partition, from `Share::next` until the release.
     assigned: Registry<Assignment>,
-    /// The same partitions by the paths of their lock nodes, so that a check can leave out those
-    /// whose node was deleted.
+    /// The index of each partition that a member assumes it holds, by the path of its lock node.
     assumed_holds: AssumedHolds<usize>,
 }
 
@@ -303,7 +301,7 @@ impl Worker<PartitionScript> {
         let assignment = self.shared.assigned.add(&self, assignment);
         let assumed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
-        // "asked for" means that the recipe has asked the member to give the partition back.
+        // "asked for" means that the recipe has asked the member to release the partition.
         match self.use_partition(&partition, GUARDED[index]).await {
             Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
             Some(PartitionEnd::Left) => self.count("asked for: Left"),

@@ -1,11 +1,11 @@
-//! The [`ConfigReleases`] workload: all clients publish configurations, roll back, delete old
-//! releases, and subscribe to the current one. No client may ever see a mix of two releases.
+//! The [`ConfigReleases`] workload: a configuration of several nodes must change atomically.
 //!
-//! A release is a node below `RELEASES`, with one child per setting. While it is written, it also
-//! has a node below `WRITING`. The *pointer* node, `CURRENT`, names the current release.
+//! A publisher writes a *release*: a node `/config/releases/<name>`, with one child per setting. It
+//! then stores the name in `/config/current`, the *pointer*. A subscriber must never see a mix,
+//! such as `db/0` from the new release and `db/1` from the old one.
 //!
-//! After each change, the committed history (`Oracle`) must show a complete current release. What
-//! publishers report and what subscribers see must agree with that history.
+//! All clients publish, roll back, delete old releases and subscribe. What they report and see must
+//! agree with the committed history (the `Oracle`).
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -30,6 +30,7 @@ use crate::sim::{Change, Oracle, Violation, report::ensure};
 const PATH: &str = "/config";
 const CURRENT: &str = "/config/current";
 const RELEASES: &str = "/config/releases";
+/// Has a child for each release that is being written.
 const WRITING: &str = "/config/writing";
 
 /// The `Version::number` that the codec rejects, to test how subscribers handle a configuration
@@ -74,9 +75,8 @@ workload! {
     ],
 }
 
-/// The content of a release, unrelated to the version of a ZooKeeper node. It is stored as
-/// [`setting_count`] settings. Each contains both fields, so that a mix of two releases is
-/// detected.
+/// One version of the test configuration. Each of its [`setting_count`] settings contains both
+/// fields, so that a mix of two releases is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     /// Unique for each call that publishes.
@@ -236,8 +236,7 @@ impl Worker<Publications> {
             let is_empty = seen.value().is_none() && seen.rejected().is_none();
             return if is_empty { Ok(()) } else { violation("something of nothing") };
         };
-        // Within a session reads never go back, and the next session begins where the last one
-        // ended.
+        // Reads never go backwards, even across sessions.
         if previous.set_by().is_some_and(|previous| set_by < previous) {
             return violation("an older release");
         }

@@ -108,19 +108,17 @@ impl Script for Nodes {
             }
         }
         let mut limits = Limits::default();
-        // Cover replies that are too large for the client: 4 MiB is enough for a single `LARGE`
-        // node, but not for a batch of five.
-        // Whatever the client does about that, its results must stay correct and in order.
+        // 4 MiB is enough for one `LARGE` node, but not for a batch of five. Results must stay
+        // correct and in order even if a reply exceeds the client's limit.
         let low_reply_limit = 4 << 20;
         limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
     }
 
     fn start(mut worker: Worker<Self>) {
-        // Two in three clients batch their reads. The size that they declare is wrong for `LARGE`
-        // nodes, but the budget still holds. A client plans for 1 MiB per batch, which at 70 kB per
-        // node is at most 15 reads. Even if all those nodes are `LARGE`, the reply has only 15 MB,
-        // and the budget is 17 MiB.
+        // Two in three clients batch their reads. They declare 70 kB per node, so a batch of 1 MiB
+        // has at most 15 reads. If all those nodes turn out to be `LARGE`, the reply has 15 MB,
+        // which is still within the budget of 17 MiB.
         if !worker.once_in(3) {
             worker.task.client = worker.client.with_small_nodes(DECLARED_NODE_SIZE);
         }
@@ -172,8 +170,10 @@ impl Worker<Nodes> {
     /// directly, without a request.
     async fn create_missing_nodes(&self) {
         // Only one process does this at a time. The creates of a second one would fail, but still
-        // transfer all their data. The hang detector doubles as the lock: `detect_hang` lists the
-        // label in `pending_calls`, which all processes share, until its guard is dropped.
+        // transfer all their data.
+        //
+        // `LABEL` serves as the lock. While `_hang_guard` exists, all processes see the label in
+        // `pending_calls`.
         const LABEL: &str = "to fill";
         if self.pending_calls.all().iter().any(|call| call.value == LABEL) {
             return;

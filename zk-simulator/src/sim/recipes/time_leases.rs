@@ -1,11 +1,12 @@
-//! The [`TimeLease`] workload. Such a lease expires at a wall-clock time, and each client's clock
-//! differs from the true time by up to `MAX_SKEW` (2 s). So if a lease expires at 01:00:10, a
-//! client with a fast clock may take it over at 01:00:08 true time, but no earlier.
+//! The [`TimeLease`] workload: clients with inexact clocks compete for leases that expire at a
+//! wall-clock time.
+//!
+//! The node `<path>/lease_holder` stores the holder and the expiry. Clients write it under a lock
+//! at `<path>`. Each client's clock is off by up to 2 s. So if a lease expires at 01:00:10, a
+//! client with a fast clock may take it over at 01:00:08 true time. An earlier takeover is a
+//! violation.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
-//!
-//! A *process* is a simulated program with one client. The `Oracle` knows the committed history. A
-//! lease is stored in `<path>/lease_holder`, and written under a lock at `<path>`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -237,8 +238,8 @@ impl Worker<Holders> {
             self.forget_assumed_lease(path);
         }
         let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
-        // The result supersedes the old assumption, and after an error the expiry is unknown. This
-        // also leaves only the leases of other processes for `check_no_other_holder`.
+        // Whatever the result, the old expiry no longer counts: even a failed call may have changed
+        // it. `check_no_other_holder` also expects our own lease to be removed.
         let was_ours = self.forget_assumed_lease(path);
         match leased {
             Some(Leased::Obtained { until }) => {

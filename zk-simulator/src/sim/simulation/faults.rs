@@ -1,11 +1,9 @@
-//! Injects [`Fault`]s into a simulation.
+//! Injects random [`Fault`]s into a simulation. Calm periods alternate with bursts of faults.
 //!
-//! Calm periods alternate with bursts, in which faults follow each other quickly. A fault may
-//! schedule a [`FaultStep`] for its end or its next stage, which [`recovery`](super::recovery)
-//! handles. In traces, `P1` is a process, `S1` a server and `C1` a connection.
+//! A fault that lasts for a while may schedule a [`FaultStep`]. For example, a server crash
+//! schedules the restart, which [`recovery`](super::recovery) later performs.
 //!
-//! Server faults call `record_unreachable_for_all`, so that no check blames a client for being
-//! disconnected then.
+//! In traces, `P1` is a process, `S1` a server and `C1` a connection.
 
 use zk_proto::SessionId;
 
@@ -21,10 +19,9 @@ impl Simulation {
             return;
         }
         self.schedule_next_fault();
-        // A stalled server holds back a write, which can then commit after its client has
-        // reconnected. For workloads that test this, `draw_extra_stall` replaces most faults of
-        // some runs with such stalls. They count as `StallUp`: a delay upstream, towards the
-        // leader.
+        // Some workloads test writes that commit after their client has reconnected. In some of
+        // their runs, most faults are therefore server stalls (see `stall_random_server`). These
+        // are recorded as `StallUp`, like any delay of requests.
         let is_server_stall = self.draw_extra_stall();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
         // The fault draws from a fork of the generator, so the main generator does not depend on
@@ -266,6 +263,8 @@ impl Simulation {
 }
 
 /// # Faults of the ensemble
+///
+/// `record_unreachable_for_all` tells the checks not to blame a client for being disconnected.
 impl Simulation {
     fn change_leader(&mut self) {
         let now = self.now();

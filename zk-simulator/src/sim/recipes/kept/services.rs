@@ -224,7 +224,7 @@ impl Worker<Registrations> {
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // A sequential node's path varies, so the ledger identifies it by the id in its name.
+            // A sequential node's path varies, so `deletions` identifies it by the id in its name.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
             self.shared.deletions.borrow_mut().allow_deletion_by_owner(&self, node);
             if stays_until_shutdown {
@@ -278,7 +278,7 @@ impl Worker<Registrations> {
         self.count(counter);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            // The ledger checks that at most one node at a time has this id in its name.
+            // At most one node at a time may have this id in its name. `check_change` checks that.
             ledger.sequential_tags.insert(id.clone());
         }
         // The port doubles as the weight for `Strategy::Weighted`.

@@ -1,14 +1,15 @@
-//! Checks that a client's change was committed as often as its reported outcome says.
+//! Checks the outcome that a recipe reports against the writes that the servers have committed.
 //!
-//! For example, `Applied` requires one commit, and `NotApplied` none. Only a change with
-//! [`Effect::AtLeastOnce`] may be committed several times. The commits come from the [`Oracle`],
-//! the simulator's record of what the servers really did.
+//! Suppose that a client adds 1 to a counter, and the reply is lost. If the call reports `Applied`,
+//! the committed history (the [`Oracle`]) must show one write by that client. If it reports
+//! `NotApplied`, there must be none. Only [`Effect::AtLeastOnce`] allows several.
 //!
-//! A client makes one change at a time, so its commits since the previous check normally belong to
-//! that change. But two kinds of earlier writes may be committed late, and are not held against it:
+//! A client makes one call at a time, so the audit counts its commits since the previous call. That
+//! count may include a late write of an earlier call, in two cases:
 //!
-//! * the write of a call that was cancelled, or whose outcome was unknown;
-//! * a write that a stalled server forwards only after the client has moved to another server.
+//! * The earlier call was cancelled, or its outcome was unknown.
+//! * A server has *stalled*: it holds back a write, and forwards it to the leader only after the
+//!   client has moved to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +58,7 @@ impl Audit {
         let node = self.nodes.entry(path).or_default();
         task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
-        // Any number of commits from `min_own_commits` up may belong to this change.
+        // With two commits, of which one may be a late write, this call has made one or two.
         let min_own_commits = commits - node.max_late_writes(&kinds);
         let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
         task.ensure(is_consistent, "outcome", || {
@@ -173,9 +174,8 @@ impl StalledWrite {
         }
         match effect {
             Effect::AtLeastOnce => Self::Anything,
-            // A known limit: the client assumes that its resend makes a late `setData` fail, which
-            // is false on a recreated node (see `record_stall`). Creates and deletes get no such
-            // exception: once their outcome is reported as certain, a late copy is a violation.
+            // A late `setData` can succeed on a recreated node (see `record_stall`). That is a
+            // known limit of the recipes. A late create or delete is still a violation.
             Effect::AtMostOnce => Self::SetData,
             // The write also creates a marker node, which makes the late copy fail.
             Effect::ExactlyOnce => Self::Nothing,

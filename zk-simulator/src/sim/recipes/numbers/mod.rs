@@ -1,15 +1,12 @@
 //! The workload of read-modify-write recipes: [`AtomicNumber`], [`IdAllocator`], [`Update`] and
 //! [`transact`].
 //!
-//! After a lost reply, these recipes must find out whether their write was applied. Each process
-//! makes one change at a time, and its [`Audit`] compares the outcome that the recipe [`Reported`]
-//! with the number of writes that the servers committed.
+//! Suppose that a client reads 10, writes 11, and loses the reply. A blind retry could add 1 twice,
+//! so the recipe must find out whether the write was applied, or report an unknown outcome.
 //!
-//! The exception is `/numbers/shared`, to which several tasks of a process add at once. There, the
-//! workload checks only the sum and the values that the additions return.
-//!
-//! Before each call, `call_scope` notes the paths that it uses. That lets the checks tell an error
-//! that the simulator has injected from an unexpected one.
+//! Here, processes add to numbers, take ids, append to a log and make transfers between accounts.
+//! No update may be lost, and no id taken twice. For additions, log changes and transfers that a
+//! process makes one at a time, its [`Audit`] also compares each outcome with the committed writes.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -128,8 +125,8 @@ struct NumberRecord {
 impl NumberRecord {
     /// Settles an addition, whose `delta` was added to `maybe_applied` before the call began.
     fn record_outcome(&mut self, delta: i64, reported: Reported) {
-        let stays_in_doubt = matches!(reported, Reported::Unknown | Reported::Dropped);
-        if !stays_in_doubt {
+        let stays_unknown = matches!(reported, Reported::Unknown | Reported::Dropped);
+        if !stays_unknown {
             self.maybe_applied -= delta;
         }
         if reported == Reported::Applied {
@@ -213,6 +210,7 @@ impl Worker<NumberScript> {
         AtomicNumber::new(&self.client, path).expect("the path is valid")
     }
 
+    /// Checks that `error` is allowed, for example because it was injected at a path in `scope`.
     fn check_number_error(&self, scope: &CallScope, error: &NumberError) {
         match error {
             NumberError::Client(error) => self.check_error(scope, error),
@@ -421,10 +419,9 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     }
 }
 
-/// Returns whether a policy can give up after one failure: it has a deadline, or never retries.
+/// Returns whether a policy can give up after a lost reply: it has a deadline, or never retries.
 ///
-/// That excludes `attempts(2)`. Only conflicts use up attempts, and the outcome after a conflict is
-/// known, so that limit cannot justify an `Unknown`.
+/// `attempts(2)` cannot, because only version conflicts use up attempts.
 fn may_give_up(retry: RetryPolicy) -> bool {
     let failures = 1;
     let elapsed = Duration::MAX;

@@ -1,15 +1,13 @@
-//! Workloads of queues: some clients put and others take. A simulated administrator (the
-//! *operator*) deletes entries by hand, and futures are dropped at any await.
+//! Code that the two queue workloads share: it puts and takes items, and cancels calls at random.
 //!
-//! A run first injects faults. They have ended by `Phase::Settling`, in which the run comes to rest
-//! and is checked. In `Phase::Leaving`, the clients close.
+//! In `plain`, a take deletes the item's node. In `work`, a take only reserves the item, and the
+//! consumer acknowledges it later.
 //!
-//! Each item has unique data. So the committed history shows which process put it, how often, and
-//! which session deleted it. In `plain`, taking removes an item from its queue. In `work`, a worker
-//! claims it first, and acknowledges it later.
+//! Each item has unique data, such as `<3-17>` for an item of process 3. So the committed history
+//! shows how often it was put, and which session deleted it.
 //!
-//! Each of these two modules has the clients' code, and a submodule `history` that checks the
-//! committed transactions. This file has what they share. Read `plain` next.
+//! A run first injects faults. They have ended by `Phase::Settling`, in which activity must die
+//! down for the final checks: the run *comes to rest*. In `Phase::Leaving`, the clients close.
 
 /// Evaluates an expression with the queue inside an `AnyQueue`, an enum that `plain` and `work`
 /// each define: `with_queue!(any, Fifo | Delay, queue => queue.peek().await)`.
@@ -110,11 +108,10 @@ impl Clients {
         task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
-    /// Awaits `call`, which takes an item, and counts the outcome.
+    /// Awaits `call`, which takes an item, and counts the outcome. Returns `Ok(None)` if it got no
+    /// item or was cancelled.
     ///
-    /// With `Attempt::Cancel`, drops the call after that many polls. With `Attempt::Wait`, runs
-    /// `on_poll` before each poll, so that `plain` can update its consumer's clock. Both give up
-    /// when the run ends (`Phase::Leaving`).
+    /// Only `Attempt::Wait` uses `on_poll`, which then runs before each poll of `call`.
     async fn take<T>(
         &self,
         task: &Task,

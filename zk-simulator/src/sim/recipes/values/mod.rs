@@ -63,8 +63,7 @@ impl Seen {
     }
 }
 
-/// Returns whether a node has data. Maps treat an empty node as missing. Both workloads use
-/// `check_viewed_value`, so it allows that for single values too.
+/// Returns whether a node has data. The checks treat an empty node as missing, as maps do.
 fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }

@@ -45,8 +45,8 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert!(matches!(client.chroot("app"), Err(Error::Invalid(_))));
 }
 
-/// Creating a child does not create a missing chroot `/app`. The node `/app` must itself be
-/// created, as a child of the node above it. The chrooted client can do that with `create("/")`.
+/// Creating `/node` does not create the missing chroot `/app`. But `create("/")` does, because the
+/// server receives it as a create of `/app`.
 pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();

@@ -144,9 +144,11 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     assert!(results[1_000..].iter().all(Result::is_ok));
 }
 
-/// The client limits a transaction to 512 KiB in the server's log, half of what the followers of
-/// 3.4 accept. In each case, ACLs or a chroot add at least 4 kB to a create, so the 200 creates
-/// must be split.
+/// A transaction can be much larger in the server's log than its operations suggest. The client
+/// keeps it within 512 KiB there, half of what a 3.4 follower accepts.
+///
+/// Here, an ACL or a chroot adds at least 4 kB to each of 200 creates. That makes 800 kB, so the
+/// client must split them.
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     // The server expands `creator_all` to one ACL entry for each of these 30 long identities.

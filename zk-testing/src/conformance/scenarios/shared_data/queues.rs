@@ -2,12 +2,6 @@
 //! when it is taken.
 //!
 //! A *layout* sets the node names and data format, for compatibility with Curator or kazoo.
-//!
-//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
-//! disconnects a client and ends its session, and `mend` allows reconnects again.
-//!
-//! `losing_replies` reruns a closure, and each run loses the reply to a different write, which the
-//! server has processed. `lost_write` is that write's index, from 0.
 
 use std::{
     pin::pin,
@@ -99,6 +93,7 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
 }
 
 pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestContext) {
+    // A proxy. `expire` disconnects the client and ends its session; `mend` lets it reconnect.
     let line = context.line();
     let client = context.connect(&line.through).await;
     let other = context.client().await;
@@ -218,6 +213,8 @@ pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     }
 }
 
+/// `losing_replies` reruns the closure. Each run loses the reply to a different write, which the
+/// server has processed. `lost_write` is that write's index, from 0.
 pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context: TestContext) {
     let witness = context.client().await;
     losing_replies(&context, async |client, path, lost_write| {
@@ -288,7 +285,7 @@ pub async fn the_access_control_list_applies_to_entries_and_created_parents(cont
     let client = context.client().await;
     let acl = Acl::read_only();
     let queue = Queue::new(&client, "/queue-with-acl").unwrap().acl(&acl);
-    // The put creates the queue's node with the read-only ACL, which then forbids adding the entry.
+    // The put creates the queue's node with the read-only ACL, which then forbids adding the item.
     assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "its parents are created with the entry");
     assert_eq!(client.get_acl("/queue-with-acl").await.unwrap().0, acl);
 }

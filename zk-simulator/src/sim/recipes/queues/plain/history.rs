@@ -1,13 +1,12 @@
-//! The checks of the plain queue workload. They compare what clients report to have put and taken
-//! with the committed history: no item may be lost, duplicated or taken out of order.
+//! Checks that the FIFO, priority and delay queues lose, duplicate and reorder no item.
 //!
-//! A put stores an item in a node, its *entry*, and a take deletes that node. So each reported take
-//! must match a deletion in the committed history (the `Oracle`), and each deletion needs a cause.
+//! A put creates a node, and a take deletes it. So if process 2 reports that it has taken an item,
+//! the committed history (the `Oracle`) must show that one of its sessions deleted the node.
+//! Conversely, each deletion needs a cause, such as a reported take.
 //!
-//! With the `exact` option, a take also creates a receipt node, to learn its outcome after a lost
-//! reply. If such a take is cancelled, the client puts the item back at the same path.
-//!
-//! A run has three queues, identified by their paths: `FIFO`, `PRIORITY` and `DELAY`.
+//! One item can have several nodes over time, and each is called an *entry*. Suppose that a take is
+//! cancelled after its delete. With the `exact` option, the client then *puts the item back*: it
+//! creates a new entry, with the same path and a newer `czxid`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -128,8 +127,9 @@ impl History {
                 Ok(())
             }
             WatchedEventKind::NodeCreated => {
-                // Putting an item back deletes the take's receipt in the same transaction. So look
-                // for a receipt that the transaction changed, and that existed before it.
+                // An `exact` take creates a receipt node, to learn its outcome after a lost reply.
+                // Putting the item back deletes that receipt, in the transaction that creates the
+                // new entry. So look for a receipt that existed before this transaction.
                 let mut receipts = transaction.paths.iter().filter(|path| path.contains("-receipts/"));
                 let is_put_back = receipts.any(|receipt| oracle.node_at(receipt, zxid_before).is_some());
                 self.check_new_entry(change, is_put_back, oracle)
@@ -207,8 +207,8 @@ impl History {
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = clients.sessions.borrow();
-        // A process records a session only once it sees it connected, so a session has one recorded
-        // owner or none. With none, `all` is true, and the loss is allowed too.
+        // `owners` has at most one process. It is empty if no process has seen the session connect.
+        // `all` is then true, so the loss is allowed in that case too.
         let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
         let was_owner_killed = owners.all(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));

@@ -1,16 +1,14 @@
-//! The workload of [`Queue`], [`PriorityQueue`] and [`DelayQueue`], whose items are removed when
-//! they are taken. This file has the producers and consumers, and [`history`] has the checks.
+//! The workload of [`Queue`], [`PriorityQueue`] and [`DelayQueue`], in which a put creates a node
+//! and a take deletes it.
+//!
+//! Producers and consumers use random options, and cancel some of their calls. For example, a take
+//! may be cancelled after the server has deleted the node. With the option `exact`, the client must
+//! then put the item back. Without it, the item may be lost.
+//!
+//! This file makes the calls and records their outcomes. [`history`] compares those with the
+//! committed transactions.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
-//!
-//! Each call uses a random choice of these queue options:
-//!
-//! * `exact` adds a *receipt* to the write: a node that shows the outcome after a lost reply. A
-//!   take that is cancelled after it has deleted an item needs the receipt to *put the item back*.
-//! * `put_again` retries a put whose outcome is unknown.
-//! * `limit(2, …)` makes a put wait or fail while the queue has two items.
-//! * `among(3)` takes any of the first three items.
-//! * `in_turn` makes consumers wait at a lock.
 
 mod history;
 
@@ -108,8 +106,6 @@ impl Script for PlainScript {
         worker.spawn(async move { shared.clients.record_sessions(process, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
-            // Servers delete an empty queue, which is a container, and a waiting take recreates it.
-            // Unless that cycle is broken, the run never comes to rest.
             worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
@@ -202,6 +198,7 @@ impl Worker<PlainScript> {
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
+            // Retries a put whose outcome is unknown.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.put_again());
         }
         if self.once_in(3) {
@@ -215,8 +212,7 @@ impl Worker<PlainScript> {
         if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
             self.count_if(item.times_put > 1, "put twice on demand");
             item.outcome = outcome;
-            // A take is sure to see its client's put only if both use the same session. The
-            // priority check tests that by comparing their session counts.
+            // Lets `check_priority_order` tell whether a later take is in the same session.
             item.session_count = self.session_count();
         }
     }
@@ -287,9 +283,8 @@ impl Worker<PlainScript> {
             // A take that timed out or was dropped may already have deleted an item's node.
             None => match attempt {
                 Attempt::Try => {}
-                // Even without `exact`, `take_timeout` must not lose an item: if its delete is in
-                // doubt, it returns `Unknown` instead of `None`. So the checks treat it as strictly
-                // as a take that puts its item back.
+                // `take_timeout` must not lose an item, even without `exact`. So it is checked as
+                // strictly as a take that puts its item back.
                 Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
                 // `Wait` is dropped too, when the run ends.
                 Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
@@ -305,9 +300,11 @@ impl Worker<PlainScript> {
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
         }
         if !is_ordered {
+            // Takes any of the first three items.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.among(3));
         }
         if self.once_in(6) {
+            // Makes consumers wait at a lock.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
         }
         let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
@@ -340,7 +337,7 @@ impl Worker<PlainScript> {
 
     /// Records the take for each session that it may have used.
     fn record_cancelled_take(&self, start: TakeStart, take: CancelledTake) {
-        // The count includes the session in which the take started.
+        // If the take started in the process's third session, skip the first two.
         let ended_before_take = start.session_count.saturating_sub(1);
         let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(ended_before_take);
         self.shared.history.borrow_mut().cancelled_takes.extend(sessions.map(|session| (session, take)));

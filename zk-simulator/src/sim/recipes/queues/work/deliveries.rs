@@ -1,14 +1,11 @@
-//! Checks each take and acknowledgement of a work queue against the oracle, which knows all
-//! committed transactions.
+//! Checks each take and acknowledgement of a work queue against the committed history (the oracle).
 //!
-//! Each item is stored in a sequential node, its entry, whose `czxid` is the `Item::id`. A worker
-//! takes the item by creating an ephemeral claim node, and acknowledges it by deleting both nodes.
+//! An item is stored in a sequential node, its *entry*. A worker reserves the item by creating an
+//! ephemeral node, its *claim*, and acknowledges it by deleting both nodes.
 //!
-//! Items must come in order, no two live workers may hold the same one, and an acknowledged one
-//! must be gone. The checks allow for a simulated operator, who deletes nodes by hand.
-//!
-//! `fail` and `ensure` take the name of the violated rule. `count` only records that a run has
-//! reached a case, which is not a failure.
+//! Suppose that worker A has claimed an item. Worker B may get it only once that claim is gone, for
+//! example because A's session has expired, or a simulated operator has deleted the claim. After A
+//! has acknowledged the item, B must not get it, except in two known races.
 
 use zk_proto::{
     SessionId, Zxid, path,
@@ -26,6 +23,7 @@ impl Worker<WorkScript> {
         let prefix_len = priority_prefix_len(path::name(item.path()));
         let has_same_priority =
             |entry: &str| path::name(entry).get(..prefix_len) == path::name(item.path()).get(..prefix_len);
+        // `item.id()` is the `czxid` of the item's entry.
         let skipped = self
             .entries_unclaimed_since(paths, zxid_before_take)
             .into_iter()
@@ -90,16 +88,16 @@ impl Worker<WorkScript> {
         let entry = delivery.item().path();
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
 
-        // A queue with a delivery limit (`divert_after`) counts claims: a worker reads the entry,
-        // and its claim writes the same data back, which raises the entry's version.
+        // With a delivery limit (`divert_after`), the queue counts how often an item is claimed.
+        // The worker rewrites the entry whenever it claims it, so the entry's version is the count.
         let counts_claims = delivery.count().is_some();
-        // Race 1: the operator deletes a claim, this worker claims the entry, and the former holder
-        // still acknowledges it. A counted claim prevents that, because the former holder then has
-        // an outdated version of the entry.
+        // Race 1: an operator deletes worker A's claim, and worker B claims the item. A has not
+        // noticed, and acknowledges it. If claims are counted, this cannot happen: B has raised the
+        // entry's version, so A's delete fails.
         let former_holder_can_ack = !counts_claims && history.operator_deletes.contains(delivery.claim());
-        // Race 2, a documented limit of `divert_after`: between the read and the claim, the queue's
-        // node is recreated, and a new entry gets the same name and version. The claim succeeds on
-        // the new entry, but the worker delivers the old item that it has read.
+        // Race 2, a documented limit of `divert_after`: a worker reads an entry. The queue is then
+        // deleted and recreated, and a new entry gets the same name and version. The worker claims
+        // the new entry, but delivers the old item.
         let is_new_entry = counts_claims && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));

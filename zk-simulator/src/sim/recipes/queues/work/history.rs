@@ -1,14 +1,10 @@
-//! The checks of the work queue workload. They compare what clients report to have put, claimed and
-//! acknowledged with the committed history: no item may be lost, or deleted without a claim.
+//! Checks the committed history (the `Oracle`) of a work queue against what the clients report.
 //!
-//! An *item* is what a client puts, an *entry* is the node that holds it, and a *claim* is the
-//! ephemeral node with which a worker reserves an entry.
+//! An item is stored in a node, its *entry*, such as `entries/x`. A worker reserves it with an
+//! ephemeral node of the same name, its *claim*, such as `taken/x`. To acknowledge the item, the
+//! worker deletes both. So a session that deletes `entries/x` must own `taken/x`.
 //!
-//! With `max_claims`, claims are *counted*: each one increments the entry's version. An item with
-//! too many claims is *diverted* to the dead-letter queue. An *operator* is a task that deletes
-//! nodes without using the recipe.
-//!
-//! The `Oracle` holds the committed history, and `oracle.deed(zxid)` returns one transaction of it.
+//! Also, no item may be lost, or put twice unless its producer has allowed that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,16 +26,17 @@ pub(super) struct ItemRecord {
     /// How many entries were created for it. Requeueing does not count.
     pub(super) times_put: usize,
     pub(super) was_delivered: bool,
+    /// Whether it was moved to the dead-letter queue.
     pub(super) was_diverted: bool,
 }
 
 #[derive(Default)]
-pub(super) struct ClientReports {
+pub(super) struct History {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// The path and `czxid` of each entry that was acknowledged successfully.
     pub(super) acked: BTreeSet<(String, Zxid)>,
-    /// Entries and claims that operators tried to delete.
+    /// Entries and claims that a simulated operator tried to delete, without using the recipe.
     pub(super) operator_deletes: BTreeSet<String>,
     /// The ids that clients have tried to remove. Such items may disappear undelivered.
     pub(super) removed_ids: BTreeSet<&'static str>,
@@ -47,7 +44,7 @@ pub(super) struct ClientReports {
     pub(super) serial: u64,
 }
 
-impl ClientReports {
+impl History {
     /// Records an item that a process is about to put. Returns its data.
     pub(super) fn add(&mut self, process: u32, item: ItemRecord) -> String {
         self.serial += 1;
@@ -80,6 +77,7 @@ impl ClientReports {
         let is_entry = paths.iter().any(|queue| parent == Some(&queue.entries));
         if is_dead_letter {
             item.was_diverted = true;
+            // With `max_claims`, a worker raises the entry's version by one whenever it claims it.
             let claims =
                 moved_from.as_deref().and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
             // Only a queue with `max_claims` diverts items, so the zeros are mere fallbacks.
@@ -111,9 +109,9 @@ impl ClientReports {
         let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
-        // After an operator has deleted a claim, its former holder may mistake the next worker's
-        // claim for its own. Only counted claims prevent that, because the next claim then changes
-        // the entry's version.
+        // Suppose that an operator deletes worker A's claim, and worker B claims the item. A may
+        // mistake B's claim for its own, and delete it. With `max_claims`, this cannot happen: B
+        // has raised the entry's version, so A's transaction fails.
         let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
         let may_be_operator = self.operator_deletes.contains(&*change.path);
         let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;

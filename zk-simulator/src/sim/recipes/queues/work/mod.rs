@@ -1,14 +1,12 @@
-//! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, and finish or abandon them.
-//! A worker may also lose its claim, and notice only later. [`history`] and [`deliveries`] have the
-//! checks.
+//! The workload of [`WorkQueue`] and [`IdQueue`], which keep an item until it is acknowledged.
 //!
-//! An *entry* is the node of an item, and a *claim* is the ephemeral node that reserves it. Some
-//! runs have *bursts*, in which workers let items pile up and then all take at once. This exercises
-//! batch claims: a worker that has lost a race tries several entries at once, and a *marker* node
-//! ensures that it gets only one.
+//! An item is stored in a node, its *entry*. A consumer reserves it with an ephemeral node, its
+//! *claim*. If the consumer's session expires during the work, the claim disappears, and another
+//! consumer can take the item.
 //!
-//! Once faults have ended, the run must come to rest for the final checks. So consumers then drain
-//! the queues: they no longer pause, and acknowledge each item at once.
+//! Here, consumers work for a random time, and then acknowledge or abandon the item. Once faults
+//! have ended, they acknowledge each item at once, to drain the queues. [`history`] and
+//! [`deliveries`] have the checks.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -28,7 +26,7 @@ use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{ClientReports, ItemRecord};
+use history::{History, ItemRecord};
 
 /// A plain work queue, and one with ids for its items.
 const PLAIN: &str = "/work/plain";
@@ -85,7 +83,9 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // `max_claims` turns batch claims off, so bursts would have nothing to exercise.
+        // With `take_in_bursts`, consumers let items pile up, and then all take at once. This tests
+        // an optimization: a consumer that has lost a race tries several entries at a time.
+        // `max_claims` turns that optimization off, so such runs need no bursts.
         let clients = Clients { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
         let history = RefCell::default();
         let unsettled = Registry::default();
@@ -118,7 +118,7 @@ impl QueuePaths {
 
 struct WorkScript {
     clients: Clients,
-    history: RefCell<ClientReports>,
+    history: RefCell<History>,
     /// The deliveries that consumers are working on.
     unsettled: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
@@ -148,7 +148,7 @@ impl Script for WorkScript {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(queue_index, queue.clone()));
             }
-            // A burst needs consumers that race each other, so each worker then has at least one.
+            // A burst needs consumers that race each other, so each process then has at least one.
             let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
             let consumers = min_consumers + worker.below(3);
             for _ in 0..consumers {
@@ -299,7 +299,6 @@ impl Worker<WorkScript> {
         };
         // The scope lets `check_error` find the refusals that were injected into this call.
         let scope = self.call_scope(&[paths.queue]);
-        // `take` can report each poll of the call, but only the `plain` workload needs that.
         let ignore_polls = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
         // guarantees that only within one session.
@@ -345,7 +344,7 @@ impl Worker<WorkScript> {
         if self.have_faults_ended() {
             return self.ack(paths, delivery).await;
         }
-        // Lets `check_delivery` notice if another worker gets the same item meanwhile.
+        // Lets `check_delivery` notice if another consumer gets the same item meanwhile.
         let unsettled = self.shared.unsettled.add(self, delivery);
         self.maybe_delete_claim_or_entry(&unsettled).await;
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
@@ -392,8 +391,8 @@ impl Worker<WorkScript> {
         let scope = self.call_scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
-            // After a lost reply, the client must find out the outcome. It cannot if a server
-            // refuses the resent ack while a stalled server may still apply the original.
+            // The reply was lost, and a server has refused the resent ack. The first server may
+            // still forward the original to the leader, so the client cannot know the outcome.
             Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
             Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
             Err(error) => self.check_error(&scope, &error),
