@@ -358,7 +358,7 @@ fn with_each_char_removed(text: &str) -> impl Iterator<Item = String> {
 #[test]
 fn settings_in_toml_and_json() {
     let mut printed = Printed::default();
-    // In the settings of this test and the following ones, `@` stands for the secret.
+    // `@` stands for the secret.
     let text =
         "auth = 'digest:bob:@'\nsasl = 'digest-md5:bob:@'\ntls = { key_password = '@', key_store_password.file = '@' }";
     for text in with_each_char_removed(text) {

@@ -1,13 +1,11 @@
-//! Batched reads (`with_small_nodes`) give the same results as single reads, with far fewer
-//! requests. Driver and caller share a thread here, so the numbers of requests do not depend on
-//! timing.
+//! Batched reads give the same results as single reads, with far fewer requests.
 //!
-//! `with_small_nodes(n)` returns a client that assumes that no node has more than `n` bytes. It
-//! combines up to 128 reads, or 1 MiB of assumed data, into one `multiRead` request.
-//! Several tests break that assumption on purpose.
+//! `with_small_nodes(100)` tells a client to assume that no node has more than 100 bytes. It then
+//! combines concurrent reads into `multiRead` requests, each with at most 128 reads or 1 MiB of
+//! assumed data. Several tests break the assumption on purpose.
 //!
-//! `Server` is a real ZooKeeper, and `Cluster` an in-memory one, whose `peaks().reply_bytes` is its
-//! largest reply. The metric `links_lost` counts disconnects.
+//! `Server` is a real ZooKeeper, and `Cluster` an in-memory one. The client's I/O runs on the
+//! test's thread, so the numbers of requests do not depend on timing.
 
 use std::io;
 
@@ -134,7 +132,8 @@ async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     let results = read_concurrently(&client, &vec![paths[0].clone(); 100]).await;
 
     assert_eq!(sizes(&results), vec![Ok(700_000); 100]);
-    // Identical reads in a batch share one result. Otherwise the reply would be 70 MB.
+    // Identical reads in a batch share one result. So the largest reply has 700 kB instead of 70
+    // MB, and causes no disconnect.
     assert!(server.peaks().reply_bytes < 701_000);
     assert_eq!(client.metrics().links_lost, 0);
 }
@@ -173,9 +172,9 @@ async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
     let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
     let small = plain.with_small_nodes(4);
-    // A `multiRead` can contain `getData`, but neither `exists` nor `getChildren2`. So even a walk
-    // that needs no data uses `getData` to get each `Stat`. It does not if nodes may exceed 4 KiB:
-    // the unwanted data would then cost the server more than batching saves.
+    // A walk that needs no data can batch its reads only by fetching the data anyway: `multiRead`
+    // allows `getData`, but neither `exists` nor `getChildren2`. If nodes may exceed 4 KiB, that
+    // costs more than it saves. So with this client, such a walk does not batch.
     let larger = plain.with_small_nodes(5_000);
     // The root's data and child list are read singly. The rest takes five batches: one for the
     // parents' data, one for their child lists, and three for the 300 leaves.

@@ -1,6 +1,6 @@
 //! When the node of a lost guard is deleted: a table of programs, and what an outage does to each.
 //!
-//! A holder runs a job of 60 s, while another process waits for its lock. The only server goes down
+//! A holder runs a job of 60 s, while a rival process waits for its lock. The only server goes down
 //! for 8 s. A guard is *lost* after at most 7.5 s without a reply (three quarters of the 10 s
 //! session timeout). But the session survives this outage, and so does the guard's node.
 //!
@@ -65,7 +65,7 @@ enum Recipe {
     OneOfThreeLeases,
     /// One call takes both leases of a semaphore.
     BothLeases,
-    /// A read lock. The other process wants the write lock.
+    /// A read lock. The rival wants the write lock.
     Reader,
     /// A write lock that was downgraded to a read lock.
     Downgraded,
@@ -157,12 +157,12 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Wait), Overlap),
     (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(Wait), Overlap),
     (program(Mutex, AwaitsLost, FinishJob), Overlap),
-    // `lost()` gives up the node.
+    // `lost()` deletes the node.
     (program(Mutex, AwaitsLost, Release).while_other_tasks_acquire(Wait), HandsOver),
     (program(Mutex, AwaitsLost, Acquire(Wait)), HandsOver),
     (program(Mutex, AwaitsLost, Acquire(Try)), HandsOver),
     (program(Mutex, AwaitsLost, KeepGuard), HandsOver),
-    // An acquire gives up the node too, if the guard has reported its loss.
+    // An acquire deletes the node too, if the guard has reported its loss.
     (program(Mutex, PollsStatus, Acquire(Wait)), HandsOver),
     (program(Mutex, PollsStatus, Acquire(Try)), HandsOver),
     (program(Mutex, AwaitsChanged, Acquire(Wait)), HandsOver),

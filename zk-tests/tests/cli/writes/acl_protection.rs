@@ -1,11 +1,11 @@
-//! No command gives a node a more permissive ACL than its source has. A command warns if a node
-//! loses its protection because the source is open, or has no ACL.
+//! Copying or importing a protected node must not expose its data. If the source is open or has no
+//! ACL, and a node loses its protection that way, `zk` must warn.
 //!
-//! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
-//! credentials, and removes that entry at the end.
+//! Suppose that eve imports `/t` and `/t/a`, whose ACLs name only bob. With that ACL on `/t`, she
+//! could not create the child. So `zk` adds a *temporary entry* for eve to the ACL, and removes it
+//! at the end.
 //!
-//! A reply hook runs after the server has applied a request, before `zk` gets the reply. `ok`
-//! asserts that a command succeeds without a warning.
+//! `ok` asserts that a command succeeds without a warning.
 
 use super::{
     AUTH_AS_BOB, AUTH_AS_EVE, AUTH_AS_SUPER, ReplyAction, acl_of, connect_as, full_access_for, proxy_with_reply_hook,
@@ -76,6 +76,7 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     let (server, zk) = server_with_super_user_and_quotas();
     let server = Arc::new(server);
     let watched = server.clone();
+    // The hook runs after the server has applied a request, before `zk` gets the reply.
     let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/t/a") {
         Some(_) => ReplyAction::DisconnectPermanently,
         None => ReplyAction::Forward,
@@ -204,10 +205,9 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
 
     let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
 
-    // The leaf `/t/a/b` was created with its final ACL. The others get theirs children first, so
-    // `/t/a` got it just before the disconnect. That ACL does not give bob `ADMIN`. He can neither
-    // see eve's hash on these two nodes nor set their ACL again, so `zk` treats them as finished,
-    // and says so.
+    // Two nodes got their final ACL in the first run: the leaf `/t/a/b` when it was created, and
+    // `/t/a` from the `setACL` whose reply was lost. Bob now lacks `ADMIN` on both. He can neither
+    // see eve's hash nor set the ACL again, so the second run leaves them as they are.
     assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), acl);
@@ -239,8 +239,8 @@ fn import_warns_of_open_nodes_below_a_protected_parent() {
 
         let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
 
-        // A new node without an ACL inherits none from a parent whose ACL comes from the export. So
-        // both children are open, and one warning covers them.
+        // The export has an ACL for `/t`, but none for the children. They do not inherit it, so
+        // both are open. One warning covers them.
         assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
         assert_eq!(stderr.matches("/t is protected, but new nodes without a list are open").count(), 1, "{stderr}");
     }

@@ -1,11 +1,12 @@
-//! The checks of `acl set` before it writes, and how it handles a lost connection.
+//! The checks of `zk acl set` before it writes, and how it handles a lost connection.
 //!
-//! The command warns of three risks: it opens a protected node, it covers the whole tree, or the
-//! caller loses the `ADMIN` permission (`a`) that it needs to undo the change. To *open a protected
-//! node* is to give all clients a permission that they lack now.
+//! The command warns of three risks:
 //!
-//! `zk.ok(line)` and `zk.run(line).ok()` run the `zk` binary, assert that it succeeds without any
-//! warning, and return its output.
+//! * It opens a protected node, as by adding `world:anyone:r` where only bob could read.
+//! * It changes the whole tree, with `-R /`.
+//! * It locks the caller out, by removing the `ADMIN` permission (`a`) needed to undo the change.
+//!
+//! `ok` asserts that a command succeeds without a warning, and returns its output.
 
 use super::*;
 

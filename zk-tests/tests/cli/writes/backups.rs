@@ -1,11 +1,11 @@
 //! What an export and its import preserve: sequence counters, but no data versions or quotas.
 //!
-//! A node's *counter* is the number that its next sequential child gets. `import` advances it in
-//! *steps*, each of which creates and deletes a child. It skips counters that would exceed
-//! `--max-counter-steps`, and advises a second run with `--overwrite` to finish them.
+//! A node's *counter* is the number that its next sequential child gets. ZooKeeper has no request
+//! to set it. To restore an empty queue whose counter was 20, `zk import` creates and deletes a
+//! child 20 times. Each such pair is a *step*. If `--max-counter-steps` allows too few, the import
+//! skips that counter, and advises a second run with `--overwrite`.
 //!
-//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and an empty stderr, and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! `ok` asserts success without a warning. `fails` asserts an exit code and parts of stderr.
 
 use super::*;
 
@@ -24,7 +24,8 @@ fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
         Case { parent: "log", name: "log-0000000005", next: 6 },
         Case { parent: "nodes", name: "node10000000042", next: 43 },
         Case { parent: "jobs", name: "job-202612280000012000", next: 12_001 },
-        // The import recognizes the hash of a ClickHouse block, so only the child's create counts.
+        // The import recognizes the hash of a ClickHouse block, and takes no steps for it. Creating
+        // the child itself raises the counter to 1.
         Case { parent: "blocks", name: "202601_1234567890123456789_11223344550000345678", next: 1 },
         // A UUID and a time. Their last ten digits exceed the default limit of a million steps.
         Case { parent: "uuids", name: "a5c25259-3e76-4bd0-ab73-4c0953598389", next: 1 },

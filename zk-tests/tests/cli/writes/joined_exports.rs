@@ -1,14 +1,14 @@
-//! Imports of *joined* exports, which have the notes from stderr mixed into their JSON, as under
-//! `ssh -t` or `2>&1`.
+//! Imports of *joined* exports, in which stderr is mixed into the JSON.
 //!
-//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! After `zk export /t > backup 2>&1`, or under `ssh -t`, the file may contain a note such as "zk:
+//! 1 ephemeral nodes were left out", even inside a line. `zk import` removes the note and prints it
+//! again. If it finds an error message instead, it refuses the file.
 
 use super::*;
 
 const NOTE: &str = "zk: 1 ephemeral nodes were left out\n";
 
-/// `import` refuses a file that contains an error of the export. Its refusal has these very words.
+/// Part of the message with which `import` refuses the output of a failed export.
 const EXPORT_FAILED: &str = "an error message";
 
 /// The script `data/joined-exports/make` wrote these files with earlier releases of `zk`, which are

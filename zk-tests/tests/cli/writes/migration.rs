@@ -1,11 +1,9 @@
-//! Migration with `mirror`, `cp` and `import`. A copy keeps the sequence counters, ACLs and quotas
-//! that applications depend on. `mirror` also reports its progress, and outages of either side.
+//! Migration with `zk mirror`, `cp` and `import`. A copy keeps the sequence counters, ACLs and
+//! quotas that applications depend on. `mirror` also reports its progress, and outages.
 //!
-//! A node's *counter* is the number that its next sequential child gets. `zk` advances a counter in
-//! *steps*, each of which creates and deletes a child.
-//!
-//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! Suppose that `/old/ids` has had six sequential children, all deleted since. Its *counter*, the
+//! next sequence number, is 6. A new node would start at 0 and repeat those ids. So `zk` creates
+//! and deletes a child of the copy six times. Each such pair is a *step*.
 
 use zk_blocking::{
     Error, ErrorCode,

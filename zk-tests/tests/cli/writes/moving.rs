@@ -1,12 +1,12 @@
 //! `zk mv`, also while another client changes the tree, or the connection is lost.
 //!
-//! `mv` copies a tree and deletes the source, in one transaction if that fits into a request. Just
-//! before it deletes nodes, it checks with `exists` that they have not changed. The deleting
-//! transaction itself can check only data versions. So if a node is recreated, or gets another ACL
-//! or counter, between these two requests, `mv` loses that change, and must report the loss.
+//! `mv /a /b` copies the tree and deletes the source, in one transaction if that fits into a
+//! request. Just before it deletes a node, it checks with `exists` that the node has not changed.
 //!
-//! A reply hook runs after the server has applied a request, before `zk` gets the reply. A node's
-//! *counter* is the number that its next sequential child gets.
+//! Suppose that another client changes `/a/q` after that check. New data makes the delete fail,
+//! because the delete names a data version. But a new ACL does not stop it. That change is lost,
+//! and `mv` must report the loss. The same can happen if the node is recreated, or if its counter
+//! for sequential children advances.
 
 use zk_blocking::acl::Perms;
 
@@ -99,7 +99,7 @@ struct MoveResult {
     op_before_change: Option<OpCode>,
 }
 
-/// Runs `mv /a /b`, and calls `apply` after one of its requests.
+/// Runs `mv /a /b`, and calls `apply` while a proxy holds back the reply to the given request.
 fn move_with_change(
     server: &TestServer,
     options: &str,

@@ -38,9 +38,9 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
     });
 }
 
-// One ensemble can have many names. So `mirror` commits empty transactions through both sessions:
-// within one ensemble, their zxids never decrease. It commits several in a row on each side, so
-// that two ensembles drift apart even if they start at the same zxid, as these do.
+// Different addresses may belong to one ensemble. To detect that, `mirror` commits empty
+// transactions on both sides, and compares their zxids. These two ensembles start at the same zxid,
+// and must still be told apart.
 #[test]
 fn two_ensembles_with_the_same_history_do_not_overlap() {
     let [(_old, on_old), (new, on_new)] = [in_memory(), in_memory()];

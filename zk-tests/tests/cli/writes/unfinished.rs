@@ -1,7 +1,7 @@
-//! The messages and exit codes of commands that end early.
+//! The messages and exit codes of `zk` commands that end early.
 //!
-//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! For example, a signal or an outage can stop `zk rm -r /a` after its first delete. The command
+//! must then say that the rest of `/a` may be left.
 
 use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},

@@ -1,9 +1,8 @@
-//! Commands validate the whole tree before they write, so a failed check changes nothing. The last
-//! tests cover two other preparations: ordering the writes to fit a quota, and the initial `sync`.
+//! `zk` commands validate the whole tree before they write. For example, if the last node of an
+//! import has an invalid ACL, not even the first node is written. The last tests cover two other
+//! preparations: ordering the writes to fit a quota, and the initial `sync`.
 //!
-//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
-//! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
-//! runs a test on an in-memory server and on a real one, below a chroot with the given name.
+//! `ok` asserts that a command succeeds. `fails` asserts its exit code and parts of stderr.
 
 use super::{
     AUTH_AS_BOB, ReplyAction, full_access_for, proxy_with_reply_hook, server_with_super_user_and_quotas,
@@ -15,8 +14,8 @@ use crate::{prelude::*, server_files::empty_folder};
 /// run, the added nodes exceed one write batch.
 fn export_ending_with(last: Value) -> String {
     // 1,100 nodes if `ZK_TEST_FULL` is set, and otherwise 50.
-    let filling = (0..sized(50, 1100)).map(|number| json!({ "path": format!("/{number}") }));
-    [json!({ "path": "/", "data": "new" })].into_iter().chain(filling).chain([last]).collect::<Value>().to_string()
+    let padding = (0..sized(50, 1100)).map(|number| json!({ "path": format!("/{number}") }));
+    [json!({ "path": "/", "data": "new" })].into_iter().chain(padding).chain([last]).collect::<Value>().to_string()
 }
 
 #[test]

@@ -1,12 +1,11 @@
-//! Locks: Curator's `InterProcessMutex`, kazoo's `Lock`, and recipes built on them.
+//! Our `Lock` on the same path as Curator's `InterProcessMutex`, kazoo's `Lock`, and recipes built
+//! on them.
 //!
-//! A *peer* is a Curator or kazoo client in another process, which takes requests as text. In
-//! `lock acquire /lock kazoo lock-`, the last two words are kazoo's identifier and an extra lock
-//! pattern, with which it recognizes Curator's nodes. A *layout* is a library's way to name nodes.
+//! Each library names its lock nodes in its own way, its *layout*. Curator's names contain `lock-`,
+//! and kazoo's `__lock__`. A contender waits only for nodes whose names it recognizes.
 //!
-//! `request` waits for the peer's answer, and `start_request` does not. A `PolledFuture` is a call
-//! of our client that runs only while the test polls it: in `assert_waiting` until it blocks, and
-//! in `finish` to its end.
+//! A *peer* is a Curator or kazoo client in another process. `request("lock acquire /lock")` sends
+//! it a command and waits for the answer. `start_request` does not wait.
 
 use zk_blocking::{
     Client, Wait,
@@ -19,6 +18,7 @@ fn lock(client: &Client, layout: LockLayout) -> Lock {
     Lock::new(client, "/lock").unwrap().layout(layout)
 }
 
+/// Returns an acquire that runs only while the test calls `assert_waiting` or `finish` on it.
 fn start_acquire(client: &Client, layout: LockLayout) -> PolledFuture<LockGuard> {
     let lock = lock(client, layout);
     PolledFuture::new(client, async move { lock.acquire().await.unwrap() })
@@ -39,6 +39,7 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
     assert_eq!(curator.request("lock acquire /lock"), "held");
     let mut first = start_acquire(&one, LockLayout::Curator);
     first.assert_waiting();
+    // `kazoo` names the contender. The pattern `lock-` makes it recognize Curator's nodes.
     let second = kazoo.start_request("lock acquire /lock kazoo lock-");
     second.assert_waiting();
     let mut third = start_acquire(&two, LockLayout::GoZookeeper);

@@ -1,9 +1,8 @@
 //! Queues with many consumers: round trips, requests and order.
 //!
-//! A *plain* consumer takes an item from a `Queue` by deleting it. A *worker* is a consumer of a
-//! `WorkQueue`. It reserves an item in `/q/entries` with a *claim*, a node in `/q/taken`, and
-//! acknowledges it later. `among(n)` takes a random one of the first `n` items, and
-//! `keep_list_above(0)` always caches the child list.
+//! If 20 consumers all try to take the oldest item, 19 of them waste their requests. These tests
+//! measure that cost. They compare it with `among(n)`, where each consumer picks one of the first
+//! `n` items at random. All consumers cache the child list (`keep_list_above(0)`).
 //!
 //! Unless a comment derives it, a numeric bound comes from a measurement in virtual time, and only
 //! guards against regressions.
@@ -26,7 +25,9 @@ const MEASURED_ROUND_TRIPS: u32 = 40;
 
 #[derive(Clone)]
 enum Consumer {
+    /// Takes an item by deleting it.
     Plain(Queue),
+    /// A worker. It reserves an item with a *claim* node in `/q/taken`, and acknowledges it later.
     Work(WorkQueue),
 }
 
@@ -278,10 +279,10 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let cluster = cluster_v3_8();
     let (first, second) = two_workers(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
-    // Both workers compete for item 0, and end up holding items 0 and 1. From then on, the loser
-    // sends claims for several items at once, oldest first. Each of these transactions also creates
-    // the same temporary *marker* node, so only one succeeds. If the server throttles the claim for
-    // item 2, the claim for item 3 could thus succeed out of order.
+    // Both workers compete for item 0, and the loser gets item 1. Having lost once, it will send
+    // several claims at a time, say for items 2 and 3. Only one can succeed, because each also
+    // creates the same temporary *marker* node. Normally that is the claim for item 2. But if the
+    // server throttles it, item 3 could overtake.
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     // Either worker may be the loser, so test both.

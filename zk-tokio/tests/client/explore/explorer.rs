@@ -1,11 +1,10 @@
-//! Which runs `explore` makes, which tests it rejects, and the server and limits of each run.
+//! Tests of `explore`, which reruns a test with injected faults: which runs it makes, which tests
+//! it rejects, and the server and limits of each run.
 //!
-//! `explore` runs a test without faults (the run `none`), and then once for each fault at each
-//! injection point: a request, a watch event or an idle period. The run `c1r2-cut` cuts the
-//! connection of client 1 at its request 2.
-//!
-//! Clients are numbered in the order in which they connect. Those from `set_up_nodes` and
-//! `Cluster::reliable` have numbers too, but get no faults.
+//! Take a test that creates two nodes. The first run, named `none`, has no faults. Later runs
+//! inject one fault each. For example, `c1r2-cut` cuts the connection of client 1 at its request 2.
+//! Clients are numbered as they connect, including those from `Cluster::reliable`, which get no
+//! faults.
 //!
 //! `run` panics if any run fails, so calling it is an assertion. `try_run` returns the failure.
 
@@ -136,7 +135,7 @@ fn a_budget_spreads_its_runs_over_the_whole_test() {
     let first_failures = first_failures.into_inner();
     assert_eq!(first_failures.len(), 30);
     assert_eq!(summary.runs, 30);
-    // 20 writes with 10 faults each, of which 28 fit into the budget.
+    // 20 writes with 10 faults each. After the two fault-free runs, 28 of them fit into the budget.
     assert_eq!(summary.skipped, 200 - 28);
     let quarters_with_a_failure: BTreeSet<usize> =
         first_failures.into_iter().flatten().map(|index| index / 5).collect();

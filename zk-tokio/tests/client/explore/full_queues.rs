@@ -1,9 +1,9 @@
-//! Producers that wait for room in a queue.
+//! Producers that wait for room in a queue, on an in-memory server in virtual time.
 //!
-//! `Cluster` is an in-memory server in virtual time. A queue's items are the children of
-//! `/q/entries`, and a producer waits while their number is at its *limit*. With a limit above 20,
-//! as in all these tests, it counts them by that node's `Stat`. It lists them only to find
-//! *foreign* children, which are not items.
+//! With a limit of 30, `put` waits while `/q/entries` has 30 items. For limits above 20, the
+//! producer takes the number of children from that node's `Stat`. But this number includes
+//! *foreign* children, such as `/q/entries/a`, which are not items. The producer lists the queue
+//! only to count those.
 
 use std::time::Duration;
 

@@ -1,17 +1,15 @@
 //! The fast hand-over of a lock or a leadership: how many round trips it takes, and that only the
 //! first waiter gets the lock.
 //!
-//! Normally, a waiter lists the queue after its predecessor's node is deleted. With the *fast
-//! hand-over*, it does so beforehand. In a queue of A (the holder), B and C, the waiter C watches
-//! A, the second node ahead. When A leaves, C lists the queue, watches B, and reads and watches its
-//! own node to be sure that it still exists. The event of B's deletion then gives C the lock.
-//! A waiter that joins directly behind the holder, as in most tests here, prepares at once.
+//! Suppose that A holds a lock, and B is next. Normally, B lists the queue after A's node is
+//! deleted. With `fast_handover`, B prepares while it waits: it lists the queue, and reads and
+//! watches its own node. The event of A's deletion then suffices to give B the lock.
 //!
-//! C could miss the deletion of its own node, because an ACL can make the server withhold the
-//! event. So it trusts its read for only 20 round trips, and only on the same connection. A
-//! hand-over thus takes one round trip for the event, and a second if C must read again.
+//! B must be sure that its own node still exists, but an ACL can hide a deletion event. So B reads
+//! its node again if the earlier read is 20 round trips old, or was on another connection.
 //!
-//! A `Cluster` is an in-memory server. Here, each reply and event takes one `ROUND_TRIP`.
+//! Here, each reply and event takes one `ROUND_TRIP`. A hand-over thus takes one round trip for the
+//! event, and a second if B must read again.
 
 use std::time::Duration;
 
@@ -192,8 +190,8 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
 async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_its_predecessor() {
     let (cluster, client, guard) = held_lock().await;
     let predecessor = Waiter::join(&cluster).await;
-    // For `last`, the holder's node is the second one ahead. It is unreadable only while `last`
-    // chooses what to watch.
+    // A waiter further back watches the second node ahead, to learn when it is next and should
+    // prepare. For `last`, that is the holder's node. Make it unreadable while `last` joins.
     deny_reads(&client, guard.path()).await;
     let last = Waiter::join(&cluster).await;
     client.set_acl(guard.path(), &Acl::open()).await.unwrap();

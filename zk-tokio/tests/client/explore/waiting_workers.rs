@@ -1,8 +1,8 @@
 //! `WorkQueue` workers that wait for items: the delivery latency, and the cost of waiting.
 //!
-//! A worker reserves an item by creating a *claim* node in a transaction. To keep idle workers from
-//! all claiming the same item, the *winner* of the last item claims at once, and the others back
-//! off.
+//! Suppose that 50 workers are idle when an item arrives. A worker reserves an item by creating a
+//! *claim* node, and only one claim can succeed. To avoid 49 failed transactions, only the *winner*
+//! of the previous item claims at once. The others first back off for a random time.
 //!
 //! An idle worker has one-shot watches on two child lists, the items and the claims. When one
 //! fires, it lists both again. Time is virtual, and a round trip takes 10 ms.
@@ -178,12 +178,11 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     }
 }
 
-/// An ack deletes an item, which fires the worker's own watch. The worker lists the queue in vain,
-/// and each such listing increases its back-off, to limit how often it lists.
+/// An ack deletes an item, which fires the worker's own watch. The worker lists the queue, finds
+/// nothing to claim, and increases its back-off.
 ///
-/// Competing workers sleep for their back-off after an event, so that they do not all react at
-/// once. A worker that has never lost a claim has no need for that, and sleeps before it waits for
-/// the event. Here, that sleep is over when the new item arrives.
+/// That must not delay the next item. A worker that has never lost a claim backs off before it
+/// waits for the next event, not after the event. So the back-off is over when the item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;

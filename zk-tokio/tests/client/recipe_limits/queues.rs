@@ -1,15 +1,11 @@
 //! Edge cases of queues: lost claims, restrictive ACLs and interrupted takes.
 //!
-//! A claim is the node with which a worker reserves an item. `WorkQueue::take` returns a
-//! *delivery*: the item, and a guard for its claim. An `exact` queue writes a receipt node with
-//! each operation, to learn its outcome after a lost reply.
+//! `WorkQueue::take` reserves an item by creating a *claim* node, and returns a `Delivery`. Once
+//! the claim is deleted, another worker can take the same item.
 //!
-//! `Queue::take` deletes the item instead of claiming it. If it cannot tell whether its own delete
-//! was applied, it returns the item as `Taken::Unknown`.
-//!
-//! The tests run on an in-memory server. `cut_after(op)` makes it apply the next such request and
-//! disconnect without a reply. `expire_before(op)` expires the session instead of applying the
-//! request.
+//! `Queue::take` deletes the item instead. If the reply is lost, the client may be unable to tell
+//! who deleted it, and returns `Taken::Unknown`. To settle that question, an `exact` queue writes a
+//! *receipt* node with each operation.
 
 use std::time::Duration;
 
@@ -127,8 +123,9 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     // Slow replies leave the operator time to act between two requests of the take.
     cluster.delay_replies(SECOND);
 
-    // The session expires at the take's delete, and the next session still finds the item. Then the
-    // operator deletes it, which the client cannot tell from its first delete being applied late.
+    // The session expires before the take's delete is applied, so the next session still finds the
+    // item. Then the operator deletes it. To the client, that could be its own first delete,
+    // applied late.
     let late_delete = async {
         while client.session().is_none() || client.session() == first_session {
             sleep(SECOND / 10).await;
@@ -177,7 +174,8 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
 #[tokio::test(start_paused = true)]
 async fn an_exact_take_that_cannot_confirm_its_deletion_in_time_is_unknown() {
     let takes = exact_takes_with_growing_timeouts(|cluster| {
-        // The open connection works until the take's delete, a `multi`. No reconnect succeeds.
+        // The server applies the take's delete, a `multi`, and disconnects without a reply. No
+        // reconnect succeeds.
         cluster.refuse_connections(true);
         cluster.cut_after(OpCode::Multi);
     })

@@ -1,9 +1,8 @@
-//! Edge cases of `ConfigReleases`. A *release* is one version of the settings: the node
-//! `<path>/releases/<name>`, with a child for each setting. The *pointer*, `<path>/current`, names
-//! the current release. `follow` returns a subscriber, which loads that release.
+//! Edge cases of `ConfigReleases`, which publishes several settings as one *release*.
 //!
-//! The tests run on an in-memory server. `expire_before(op)` expires the session instead of
-//! applying the request.
+//! Publishing the settings `a` and `b` at `/config` creates `/config/releases/<name>` with these
+//! two children. The *pointer*, `/config/current`, then names that release. `follow` returns a
+//! subscriber, which reads the pointer and loads the release.
 
 use tokio::time::{sleep, timeout};
 use zk_tokio::{
@@ -24,22 +23,22 @@ async fn an_unreadable_value_reports_no_auth() {
     // `client` may not read the pointer. Both a subscriber and a plain `SharedValue` on that node
     // must report `NoAuth` instead of waiting forever.
     let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
-    let followed = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
+    let subscriber = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
 
     let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
     assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
-    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
 
     // Now the pointer is readable, but the release that it names is not.
     let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
     let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
-    let followed = releases(&client).follow().unwrap();
-    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    let subscriber = releases(&client).follow().unwrap();
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
     // A reconnect must not clear the error.
     cluster.cut_connections();
     sleep(MINUTE).await;
-    assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
 }
 
 fn settings() -> Settings {
@@ -76,14 +75,14 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     let setting = format!("/config/releases/{name}/b");
     // The pointer now names an incomplete release, which subscribers reject.
     operator.delete(&setting).await.unwrap();
-    let followed = releases.follow().unwrap();
-    assert!(followed.ready().await.unwrap().rejected().is_some());
+    let subscriber = releases.follow().unwrap();
+    assert!(subscriber.ready().await.unwrap().rejected().is_some());
 
     operator.create(&setting, b"b").await.unwrap();
     // The pointer does not change. Allow ample time for the subscriber to notice the repair.
     sleep(MINUTE).await;
 
-    assert_eq!(followed.current().value(), Some(&settings()));
+    assert_eq!(subscriber.current().value(), Some(&settings()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,7 +103,7 @@ async fn a_release_that_lost_its_session_is_published_in_the_next() {
     client.create("/current", b"").await.unwrap();
     let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
 
-    // The session expires at the publisher's first transaction.
+    // The session expires before the publisher's first transaction is applied.
     cluster.expire_before(OpCode::Multi);
     assert!(releases.publish(&settings()).await.unwrap().applied().is_some());
 }

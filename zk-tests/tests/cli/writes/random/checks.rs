@@ -1,12 +1,9 @@
-//! The invariants of a random [`Case`], checked during and after its command.
+//! The invariants of a random [`Case`], which runs one `zk` command on generated trees.
 //!
-//! A case runs one `zk` command on random trees. `source` and `target` are its paths, on one server
-//! or two. `source_before` and `target_before` have all nodes of these servers before the command.
-//! `may_change` selects the nodes that the command may write or delete. `expected_nodes` are those
-//! that it must have written if it succeeds.
-//!
-//! A command may give a node a temporary ACL between its old and its final one. The command can be
-//! interrupted at any point, so that ACL must be safe too.
+//! Take `cp -r --overwrite /a /b`. The source `/a` must stay as it is, and so must all nodes that
+//! are unrelated to the copy. No node below `/b` may expose its data through a looser ACL, not even
+//! briefly, because the command can be interrupted at any point. These rules are checked both
+//! during and after the command. If it succeeds, the copy must also be complete.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -30,7 +27,8 @@ fn ensure(holds: bool, path: &str, violation: &str) -> Result<(), String> {
 }
 
 impl Case {
-    /// Checks that only the expected nodes have changed, and that no ACL exposes data.
+    /// Checks that no ACL exposes data, and that the command has written only the *expected* nodes:
+    /// those that it must have written if it succeeds.
     pub(super) fn check_invariants(&self) -> Result<(), String> {
         self.check_source()?;
         let now = nodes_of(&self.target_server);
@@ -53,7 +51,7 @@ impl Case {
             let is_ancestor_of_target = is_within(&self.target, path);
             return ensure(is_ancestor_of_target, path, "was written unasked");
         };
-        // Such a node can pass `may_change`, so the caller has not necessarily compared it yet.
+        // The command may be allowed to delete this node, but never to change its data or ACL.
         ensure(node.data == old.data, path, "was written unasked")?;
         ensure(node.acl == old.acl, path, "has another ACL")
     }
@@ -160,7 +158,8 @@ impl Case {
 
     /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
     fn is_granted_to_command(&self, acl: &[Acl], perms: Perms) -> bool {
-        // An entry's text is `scheme:id:perms`, so without permissions it is the id's prefix.
+        // An entry without permissions prints as `scheme:id:`, the prefix that `is_granted_to`
+        // needs.
         let own_id = self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry));
         self.credentials == AUTH_AS_SUPER
             || own_id.is_some_and(|id| is_granted_to(acl, perms, &id))
@@ -229,9 +228,8 @@ fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
 fn effective_perms(acl: &[Acl], entry: &Acl) -> Perms {
     let applies = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
     let granted = acl.iter().filter(applies).fold(Perms::NONE, |granted, other| granted | other.perms);
-    // A command without credentials temporarily adds the write permissions to an entry that has
-    // `ADMIN`. That is safe, because such a client could grant them to itself. The command never
-    // adds `READ`, so that counts only if the ACL grants it explicitly.
+    // A client with `ADMIN` can grant itself any permission, so adding one exposes nothing. A
+    // command without credentials does that temporarily, but never for `READ`.
     let all_but_read = Perms(!Perms::READ.0);
     if granted.contains(Perms::ADMIN) { granted | all_but_read } else { granted }
 }
