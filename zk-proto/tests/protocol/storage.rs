@@ -121,7 +121,7 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
         // `matches_digest` tries the names in UTF-8, ASCII and ISO 8859-1. `&[]` adds no other
         // charset.
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
-        // The plain `digest` differs from the logged one while a non-ASCII name exists.
+        // The server hashed `/zürich` in ASCII, and `Tree::digest` does not.
         if tree.get("/zürich").is_some() {
             assert_ne!(tree.digest(digest.version), Some(digest.tree_digest));
         } else {
@@ -150,8 +150,8 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     let states = tree_states(&records);
     let expected: Vec<_> = states.last().unwrap().nodes().collect();
 
-    // A snapshot is named after transaction `name_index`, where the replay begins. The server may
-    // start to write it later, at `start_index`.
+    // The replay begins at `name_index`, the transaction in the snapshot's file name. The server
+    // copies the first node at `start_index`, which may be later.
     for name_index in 0..records.len() {
         for start_index in name_index..states.len() {
             for txns_per_node in 0..5 {

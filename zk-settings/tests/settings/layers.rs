@@ -1,13 +1,11 @@
-//! Precedence of security settings: each setting is tried in every pair of sources (layers).
+//! Tests which security setting wins when two sources, called *layers*, disagree.
 //!
-//! `higher.or(lower)` merges two layers. `resolve` then reads the Java properties and the JAAS file
-//! that the result names.
+//! For example, if the environment names a CA file and the TOML file names a trust store, only the
+//! CA file must remain. `higher.or(lower)` merges two layers. `resolve` then reads the Java
+//! properties and the JAAS file that the result names.
 //!
-//! Constants such as `CA` are [`Setting`]s: one setting, spelled in each layer's format. Those in
-//! `IMPLYING_TLS` turn TLS on by themselves, and those in `REQUIRING_CREDENTIALS` need a SASL
-//! login.
-//!
-//! The last two tests cover layers whose file has no settings.
+//! Each imported constant, such as `CA`, is a [`Setting`] or a list of them. It spells the same
+//! setting as TOML, as an environment variable and as a Java property.
 
 use zk_settings::{Settings, SettingsError};
 
@@ -80,8 +78,8 @@ fn resolve_layers(
     Some(merged.resolve().map(with_explicit_tls_flag))
 }
 
-/// Sets `tls.enabled` where another TLS setting implies it. Every `or` does that, so without this,
-/// settings from one layer would not compare equal to the same settings from two.
+/// Sets `tls.enabled` if another TLS setting implies it. `or` does that as a side effect, so
+/// unmerged settings need it too before they are compared with merged ones.
 fn with_explicit_tls_flag(settings: Settings) -> Settings {
     settings.or(Settings::default())
 }
@@ -133,8 +131,8 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
     let over_tls_off = IMPLYING_TLS.map(|setting| (setting, TLS_OFF));
     let one_way = [
-        // `JAVA_TRUST_STORE` exists only in properties, the lowest layer. Unlike
-        // `ONLY_TRUST_STORE`, it implies `accept_common_name`, which must disappear with it.
+        // `JAVA_TRUST_STORE` exists only in the lowest layer, so it cannot be `higher`. It implies
+        // `accept_common_name`, which must be dropped too.
         (CA, JAVA_TRUST_STORE),
         (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
         // `only_a_higher_switch_turns_protection_off` tests `SASL_OFF` over a login.
@@ -230,8 +228,7 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
         Case { higher: "jaas_section = 'a'", lower: "sasl = 'kerberos'", kept: "" },
         // The password belongs to the replaced PEM key, so it must not be tried on the store's key.
         Case { higher: "tls.key_store = 'a'", lower: "tls = { cert = 'b', key = 'b', key_password = 'p' }", kept: "" },
-        // `accept_common_name` is explicit here, so it outlives the trust store. It is dropped only
-        // where Java's trust store property implies it.
+        // The CA replaces the trust store, but not an explicit `accept_common_name`.
         Case {
             higher: "tls.ca = 'a'",
             lower: "tls = { trust_store = 'b', accept_common_name = true }",

@@ -66,12 +66,11 @@ fn both_spellings_mean_the_same_however_they_were_saved() {
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
-        // `parsed` differs from `AS_TOML` in a private flag, which says that `accept_common_name`
-        // was only implied by a Java trust store. Merging with an explicit value clears that flag.
+        // A Java trust store implies `accept_common_name`, and `parsed` records that in a private
+        // flag. TOML does not set the flag, so clear it by overriding the value.
         //
-        // The merge also drops the parsed `dangerous_without_name_check`, because configuring the
-        // name check conflicts with turning it off. So `explicit` repeats both values, which the
-        // assertion above has already checked.
+        // That override would also turn the name check back on. So `explicit` sets both values, and
+        // the assertion above checks the parsed ones.
         let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
         assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
     }

@@ -1,19 +1,20 @@
 //! Tells the errors that injected faults cause from those that reveal a bug.
 //!
 //! The simulator makes servers refuse requests, through throttling, a quota or an ACL change. A
-//! recipe may pass such an error on, but must not invent one. So [`RefusalLog`] records every
-//! refusal, and the checks search it when a call fails. For example, a lock on `/a` may fail with
-//! `NoAuth` only if a server sent that error to the same client, during that call, for a node that
-//! the lock uses.
+//! recipe may pass such an error on, but must not invent one. For example, a lock on `/a` may fail
+//! with `NoAuth` only if a server sent that error to the same client, during that call, for a node
+//! that the lock uses. [`RefusalLog`] records every refusal, so that checks can look it up.
 //!
 //! # Other allowed exceptions to the guarantees
 //!
-//! A holder may consider its guard lost although a server was reachable in time, if its session was
+//! A holder may consider its lock lost although a server was reachable in time, if its session was
 //! throttled within the last session timeout.
 //!
-//! A stalled server can hold back a write while the session moves to another server. If it also
-//! holds an unanswered handshake, that moves the session back when the server recovers. The leader
-//! then commits this *late write*, after later requests. So the recipes' checks also allow:
+//! The remaining exceptions come from a *late write*:
+//!
+//! 1. A server stalls while it has a client's write and an unanswered handshake of that client.
+//! 2. The client moves to another server, and sends more requests.
+//! 3. The stalled server recovers. The handshake moves the session back, and the write commits.
 //!
 //! | recipe | exception | condition |
 //! |---|---|---|
@@ -81,10 +82,11 @@ impl RefusalLog {
         self.since(scope.since).any(|refused| refused.code == code && scope.covers(refused))
     }
 
-    /// Returns whether a server may have refused the resend of a write whose original can still
-    /// arrive. The call then cannot know the outcome. That takes two events in one session during
-    /// the call: a handshake goes unanswered, so that a late write is possible, and then a quota or
-    /// an ACL refuses a request. Throttling does not count, because the call can just resend again.
+    /// Returns whether a call may report an unknown outcome, because its resend was refused.
+    ///
+    /// After an unanswered handshake, the original write can still commit as a late write. If a
+    /// quota or an ACL then refuses the resend, the call cannot know the outcome. Throttling does
+    /// not count, because the call can resend again.
     pub(crate) fn has_refused_resend(&self, scope: &CallScope) -> bool {
         self.since(scope.since)
             .filter(|refused| refused.code != ErrorCode::ThrottledOp && scope.covers(refused))

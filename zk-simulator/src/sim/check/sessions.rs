@@ -50,18 +50,16 @@ impl Expired {
     /// `zk-proto`. A *round* is one dial to each server. The times below are for a 10 s timeout.
     fn allowed_dial_delay(&self) -> Duration {
         let timeout = self.timeout;
-        // A session can outlive its timeout by a server tick, so the client assumes expiry after
-        // 15 s. This threshold is a little below that.
+        // The client assumes expiry after 15 s of silence. This check allows that from 14 s on.
         let may_assume_expiry = self.silent_for > timeout * 14 / 10;
         if may_assume_expiry {
             // The session can still exist, because a restarted ensemble keeps it for another 10 s.
             // The client only aims to complete one round in that time. A round takes up to 8.625 s:
-            // 5 s for one favoured server, 2.5 s for all others, and 1.125 s of back-offs.
-            let time_to_dial_all_servers = timeout * 9 / 10;
-            // That figure allows 5 s for the longest dial. Some rounds wait longer, in case a
-            // server is very slow, so add the excess.
+            // 5 s for the longest dial, 2.5 s for all others, and 1.125 s of back-offs.
+            let round_time = timeout * 9 / 10;
+            // The client sometimes gives a dial more than those 5 s. Add the excess.
             let extra_dial_time = self.longest_dial.saturating_sub(timeout / 2);
-            return time_to_dial_all_servers + extra_dial_time;
+            return round_time + extra_dial_time;
         }
         if self.is_taken_over {
             // The client does not know when the previous process last reached a server, and so when
@@ -107,7 +105,7 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
-    // The first count in `slots` is that of the slots reserved for the outcomes of requests.
+    // `outcomes` counts the slots that the client has reserved for the results of requests.
     let Inspection { backlog, in_flight, slots: [outcomes, ..], .. } = inspection;
     ensure(*backlog == 0 && *in_flight == 0 && *outcomes == 0, "rest", || {
         format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots")

@@ -1,14 +1,10 @@
-//! The mixed workload: random calls of all operations, made in every possible way.
+//! The default workload: clients make random calls of all operations on a few shared paths.
 //!
-//! Every write has a unique payload, which identifies it in the committed history. Every read is
-//! checked against that history too, and every watch is kept until it fires or its session ends.
-//! All clients share a few paths, so that they conflict.
+//! Each result is checked against the `Oracle`, the committed history. For example, every write has
+//! a unique payload, so the history shows whether a cancelled write was applied.
 //!
-//! This file configures each client and starts its tasks: a few `Actor`s that make the calls, and
-//! one task that polls their watches.
-//!
-//! A *process* is a simulated program with one client. The `Oracle` has the committed history. A
-//! run is *at rest* when the faults have ended and the clients have had time to finish.
+//! This file configures the client of each simulated process, and starts its tasks. A few `Actor`s
+//! make the calls, and one task polls their watches.
 
 mod actor;
 mod doubles;
@@ -84,7 +80,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(300);
 /// State shared by all processes.
 #[derive(Default)]
 pub(super) struct Shared {
-    /// The record of calls, which is checked against the history at rest.
+    /// The calls that all clients have made.
     ledger: Ledger,
     /// Tickets of sessions that a later process may resume.
     tickets: Vec<SessionTicket>,
@@ -152,6 +148,7 @@ impl Application for MixedApp {
         process.spawn(poll_watches(actor));
     }
 
+    /// Checks all calls and watches, once faults have ended and clients have had time to finish.
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         let shared = self.shared.borrow();
         shared.ledger.check_nothing_pending()?;
@@ -280,7 +277,7 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     shared.borrow_mut().ledger.end_call(call);
     if read.is_ok() {
         let read_zxid = client.last_zxid();
-        // Check the events that preceded the reply first: they belong to the resync.
+        // `finish_resync` needs all events that arrived before the reply, so take those first.
         check_ready_events(&process, &watch_set, client.session());
         process.oracle(|oracle| watch_set.borrow_mut().finish_resync(resync, read_zxid, oracle));
     }

@@ -1,12 +1,13 @@
 //! Checks that a persistent watch reports exactly the committed changes, in order.
 //!
-//! The [`Oracle`], which has the committed history, yields the list of expected events. A position
-//! in that list marks the event that is due next. The check tracks all possible positions, because
-//! events of servers before 3.9 have no zxid, and so may match more than one change. An event that
-//! matches at no position is a violation.
+//! The expected events come from the [`Oracle`], the committed history. A *position* is the index
+//! of the event that is due next. Before 3.9, events have no zxid. So if `/a` was set twice, a
+//! `NodeDataChanged` may match either change. The check therefore tracks all possible positions,
+//! and fails if an event matches at none.
 //!
-//! After a reconnect, a `Resync` event tells the application to read the nodes again. From then on,
-//! the watch only has to report the changes that are newer than that read.
+//! A watch misses the changes during a disconnect, so the application must read the nodes again. A
+//! *resync* lasts from the client's `Resync` event until that read. Afterwards, the watch only has
+//! to report the changes that are newer than the read.
 
 use std::collections::BTreeSet;
 
@@ -47,8 +48,8 @@ pub(super) struct Stream {
     /// The indices into `expected` of the events that may be due next, in ascending order.
     positions: Vec<usize>,
     events_during_resync: Vec<ReportedEvent>,
-    /// Set if the children changed without an event before a resync ended. A client that compares
-    /// the node's `cversion` may still detect that change, and report it once.
+    /// Whether one extra `NodeChildrenChanged` is allowed after a resync. If the watch has missed a
+    /// child change, the client may notice the new `cversion` later, and report the change then.
     allows_late_child_event: bool,
     pub(super) resyncs: u64,
 }
@@ -199,8 +200,8 @@ impl Stream {
         Violation::new("events", what)
     }
 
-    /// Checks that all changes up to `seen` were reported. That is the zxid of a change that a read
-    /// has returned, since events must precede such a reply, or the last zxid of the run.
+    /// Checks that the watch has reported all changes up to `seen`, except those that the
+    /// application has read. Checks nothing during a resync.
     pub(super) fn check_reported_up_to(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
         self.load_changes(oracle);
         let Some(read_zxid) = self.read_zxid else { return Ok(()) };

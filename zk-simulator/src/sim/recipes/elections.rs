@@ -1,14 +1,13 @@
-//! The [`LeaderLatch`] workload: clients campaign in a few elections, lead, and act as leaders.
-//! Others observe, and operators interfere.
+//! Simulates clients that campaign with a [`LeaderLatch`] or observe the leader, while operators
+//! delete and overwrite their nodes.
 //!
-//! A leader writes its fencing token to a node that the election guards, in a transaction of its
-//! term. The tokens in that node must never decrease. Once faults have ended, candidates stay in
-//! their elections. So when the run has settled (is *at rest*), each election has one leader, the
-//! first in the queue, and every observer sees it.
+//! Each leader writes its fencing token to a common node. If a former leader with token 5 could
+//! write after its successor with token 8, the token would decrease, and the run would fail.
+//!
+//! Once faults have ended, candidates stay in their elections. In the end, only the candidate with
+//! the oldest node may lead, and every observer must see it.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
-//!
-//! The `Oracle` holds all committed transactions. `count` records that a run has reached a case.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -71,6 +70,7 @@ workload! {
     name: "elections",
     script: Participants::default(),
     counters: [
+        // Cases that runs should reach. `count` records them.
         "leads",
         "leads again in the same term",
         "leads without a link",

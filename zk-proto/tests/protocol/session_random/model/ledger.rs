@@ -1,16 +1,15 @@
-//! The test oracle: records a caller's requests and watches, and checks each of the session's
-//! events against them.
+//! Checks a session's events against the requests and watches of its caller, in randomized tests.
+//!
+//! For example, the caller watches `/a` and reads it at `mzxid` 5. If a later reply shows `mzxid`
+//! 7, the watch must have fired before that reply. The other rules are:
 //!
 //! * Each request gets one reply, in order.
 //! * A watch fires only after the reply to its request, and not after its removal.
-//! * If a reply shows that a node has changed, the node's watches have already fired.
 //! * After a reconnect, the first event of each persistent watch is `Resync`.
-//! * When the session leaves a server deliberately, no request fails with `Lost`.
+//! * When the session leaves a server deliberately, no request fails with `Lost` (connection loss).
 //!
-//! Hostile servers corrupt their replies, so order, node state and the prompt arrival of `Resync`
-//! are checked only for honest ones.
-//!
-//! A request fails with `Lost` if its connection ends before the reply, and it is not resent.
+//! Some runs have *hostile* servers, which corrupt their replies. Order, node state and the prompt
+//! arrival of `Resync` are checked only with *honest* servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +58,8 @@ pub(crate) struct Watch {
     pub(crate) kind: WatchKind,
     /// Whether its request has succeeded.
     is_set: bool,
-    /// For each covered node, the state that the first reply since the node's last event has shown.
-    /// The watch must fire before a reply shows another state.
+    /// The state of each watched node, as replies have shown it. An event for a node removes its
+    /// entry, and the next reply adds it again.
     known_states: BTreeMap<String, NodeState>,
 }
 
@@ -105,8 +104,8 @@ pub(crate) struct Ledger {
     saw_hostile_unimplemented: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) unreadable_child_zxids: BTreeSet<i64>,
-    /// Watches that have yet to report such a transaction, although a reply has shown it. None may
-    /// be left at the end of a run.
+    /// Watches that still owe an event for one of `unreadable_child_zxids`. A reply has already
+    /// shown the change. None may be left at the end of a run.
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
@@ -174,8 +173,8 @@ impl Ledger {
                 assert!(!self.ended, "a reply after the end");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
-                // `Lost` has a second cause: a request waits to be resent after a reconnect, and
-                // the caller withdraws it. That must not count against the next disconnect.
+                // A request also fails with `Lost` if the caller withdraws it while it waits to be
+                // resent. `on_suspended` must not blame the next disconnect for that.
                 let was_withdrawn = self.withdrawn_too_late.remove(&tag);
                 if matches!(result, Err(RequestError::Lost)) && !was_withdrawn {
                     self.has_lost_request = true;

@@ -1,9 +1,10 @@
-//! One randomized run: a session, a model ensemble, unreliable connections, and random calls.
+//! Tests a session with one random sequence of calls, partial I/O, faults and jumps in time.
 //!
-//! `run` takes random steps: calls of the application (`caller.rs`), partial I/O (`network.rs`),
-//! faults, and jumps in time. The `Ledger` checks every event. At the end, the session runs without
-//! faults until it is idle, and must close without leaking anything. A *link* is one connection.
-//! `wanted_link` returns the one that the session currently uses or dials.
+//! For example, a run may submit a read, deliver half of the reply, and break the connection. The
+//! `Ledger` checks every event that the session reports. At the end, the session runs without
+//! faults until it is idle, and must close without leaking anything.
+//!
+//! A *link* is one connection. `wanted_link` returns the one that the session uses or dials.
 
 use std::{
     collections::BTreeMap,
@@ -200,8 +201,7 @@ impl RandomRun {
                 let hidden = format!("{path}/{UNREADABLE_NAME}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
-                // The ledger lets watches report this transaction late. If both writes failed, this
-                // zxid has changed no node, so the entry has no effect.
+                // A server may send no event for such a child, so the ledger must allow a delay.
                 self.ledger.unreadable_child_zxids.insert(self.ensemble.zxid());
                 changed
             }
@@ -331,8 +331,7 @@ impl RandomRun {
         self.open_link();
         self.send_some_output();
         self.serve_and_receive_all();
-        // During a partition, the session is on a read-only server, and *probes* for a writable
-        // one. Each answer ends the partition with a chance of one in two.
+        // A session on a read-only server probes for a writable one.
         self.answer_probe();
         self.now = self.now + Duration::from_millis(20);
         self.run_timers();
@@ -414,8 +413,8 @@ impl RandomRun {
             assert!(connection.has_watch(&watch.path, watch.kind), "the server has forgotten {watch:?}");
         }
         assert_eq!(self.session.watch_count(), self.ledger.watches.len());
-        // A watch is overdue if it has not reported the creation or deletion of an unreadable
-        // ("hidden") child, although a reply has already shown that transaction.
+        // The event for an unreadable child may follow a reply that shows the change. By now, it
+        // must have arrived.
         assert!(
             self.ledger.overdue_watches.is_empty(),
             "no event for hidden children: {:?}",

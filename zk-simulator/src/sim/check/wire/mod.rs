@@ -114,9 +114,8 @@ impl ConnectionChecker {
     /// Returns how long the client may keep this connection without reading anything.
     fn allowed_silence(&self) -> Duration {
         const MIN_HANDSHAKE_ALLOWANCE: Duration = Duration::from_secs(5);
-        // Credentials are part of the handshake, where the timeout of a connection attempt applies.
-        // The client's longest attempts take up to the requested session timeout, or 5 s if that is
-        // more.
+        // Until its credentials are answered, the client is still in the handshake. It may wait
+        // there for the requested session timeout, or for 5 s if that is longer.
         if self.unanswered_auths > 0 {
             return self.requested_timeout.max(MIN_HANDSHAKE_ALLOWANCE);
         }
@@ -179,10 +178,8 @@ struct ClientRecords {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// `setWatches` asks for the events since a zxid, normally the client's last one. If the
-    /// connection breaks before all watches are restored, some of those events are still missing.
-    /// The next `setWatches` may then start from the same zxid again. This is that zxid, by
-    /// process.
+    /// By process, the zxid from which it was restoring watches when its connection broke. Events
+    /// since that zxid may still be missing, so its next `setWatches` may use it again.
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,

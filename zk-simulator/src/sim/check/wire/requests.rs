@@ -61,9 +61,8 @@ impl ConnectionChecker {
         claimed: Zxid,
         clients: &ClientRecords,
     ) -> Result<(), Violation> {
-        // A client that leaves its local session on a read-only server asks for a new session
-        // (id 0), but keeps the zxid that it saw there. `read_only_zxid` is that zxid, carried
-        // over from the earlier connections of the same process.
+        // A session that began on a read-only server is local to that server. On another server,
+        // the client asks for a new session (id 0), but may keep the zxid that it has seen.
         let follows_local_session = session == SessionId(0) && claimed == self.read_only_zxid;
         let received = clients.last_reply_zxid_of(session);
         if claimed != received && !follows_local_session {

@@ -71,11 +71,8 @@ impl Harness {
         harness
     }
 
-    /// Reconnects a second later, so that the old connection ends idle unless a request is in
-    /// flight.
-    ///
-    /// The checker cannot see whether a client has more watches to restore. If a connection ends at
-    /// the instant of a reply, it assumes so, and would accept `setWatches` with an old zxid.
+    /// Reconnects after a second. Without that wait, the checker would assume that the client was
+    /// still restoring watches, and would accept `setWatches` with an old zxid.
     fn reconnect_later(&mut self, seen: i64) {
         self.now = self.now + Duration::from_secs(1);
         self.send_connect_request(SESSION, seen).unwrap();
@@ -214,8 +211,8 @@ fn replies_must_agree_with_the_committed_history() {
 
 #[test]
 fn the_reply_to_a_write_must_name_its_transaction() {
-    // The reply to a write must name a transaction that wrote its path. The checker ignores the
-    // kind of write, so the create of `/a` at zxid 2 passes for a delete. There is no zxid 3.
+    // Zxid 2 creates `/a`, and there is no zxid 3. The checker compares only the path, so it
+    // accepts that create as the transaction of a delete.
     for (zxid, is_valid) in [(2, true), (3, false)] {
         let mut harness = Harness::connected();
         harness.checker.oracle = Oracle::with_history("+/b +/a");

@@ -1,9 +1,10 @@
-//! The barrier workload. This file tests [`DoubleBarrier`]s ("rooms"), which clients enter and
-//! leave together. [`single`] tests plain barriers in the same runs.
+//! Simulates clients that enter and leave [`DoubleBarrier`]s, here called *rooms*. [`single`] tests
+//! plain barriers in the same runs.
 //!
-//! A room opens when its `ready` node is created. That must happen only with enough members
-//! present, and no member may enter before it. Each opening starts a *round*. A latecomer joins the
-//! current round by writing to its own node while a member of that round is still in the room.
+//! Take a room for two. A and B each create a member node, and one of them opens the room by
+//! creating `ready`. That starts a *round*. The checks fail if the room opens with too few members,
+//! or if a member enters before it opens. If C arrives later, it joins the round by writing to its
+//! own node while A or B is still there.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -134,8 +135,7 @@ fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState>
     zxids.filter_map(|at| Some(OpenState { at, opened_by: oracle.node_at(&ready_path, at)?.czxid })).collect()
 }
 
-/// The state that all clients of a run share, and check against the *oracle*, the record of
-/// committed transactions.
+/// The state that all clients of a run share.
 #[derive(Default)]
 struct BarrierScript {
     rooms: RefCell<[RoomHistory; ROOMS.len()]>,
@@ -264,15 +264,13 @@ impl Worker<BarrierScript> {
         let arrived_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
         let is_latecomer = open_states.iter().all(|state| arrived_after(state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
-        // If the room was open when the call began, and opened again after the member's node was
-        // created, the member arrived during one round and was present at the start of a later one.
+        // Count a member that arrived during one round, and waited for the start of a later one.
         let was_already_open = open_states.first().is_some_and(|state| state.at == zxid_before);
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
-    /// Checks a member whose `enter_timeout` has timed out. If the room had opened while the
-    /// member's node existed, the others would have counted that member, so it would have had to
-    /// enter even though its time was up.
+    /// Checks that a member whose `enter_timeout` has timed out was not present at an opening. An
+    /// opening counts on every member that is present, so such a member must enter.
     fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.

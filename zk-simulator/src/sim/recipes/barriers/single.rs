@@ -1,12 +1,8 @@
-//! The workload of single [`Barrier`]s, which some clients set and remove while others wait.
+//! Simulates clients that set and remove [`Barrier`]s while others wait at them.
 //!
-//! A barrier node must not reappear after its removal, so only an *unresolved* `set` may create it.
-//! A `set` is unresolved until it, or a later call of its client for that barrier, succeeds. The
-//! one exception is a *late write*:
-//!
-//! 1. The create of a `set` is stuck in a stalled server.
-//! 2. The `set` is cancelled or fails, and the session makes further calls.
-//! 3. The server resumes, and the create is applied after those calls.
+//! A removed barrier must not reappear. Suppose a client cancels `set`, and then `remove` succeeds.
+//! The create of that `set` must not be applied afterwards. The one exception is a *late write*: a
+//! stalled server holds the create back, and delivers it after the session's later requests.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -37,7 +33,7 @@ pub(super) struct Setter {
     late_write_session: Cell<Option<SessionId>>,
 }
 
-/// Checks that an unresolved `set`, or the late write of a cancelled one, explains a new barrier.
+/// Checks that the client that has created a barrier was still allowed to do so.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = author_of(oracle, *zxid);
@@ -105,6 +101,7 @@ impl Worker<BarrierScript> {
         self.count_if(is_set, "barrier set");
     }
 
+    /// Allows one late write if a stalled server is holding back the writes of this session.
     fn allow_late_write_if_stalled(&self, setter: &Setter) {
         let session = self.client.session();
         if self.oracle(|oracle| oracle.stalled_session) == session {

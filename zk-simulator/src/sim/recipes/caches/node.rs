@@ -1,6 +1,7 @@
-//! The [`NodeCache`] workload: clients cache a few nodes while others change, delete and recreate
-//! them. Each view must be a committed state, views never go backwards, and the last one is
-//! current.
+//! Simulates clients that keep a [`NodeCache`] while others change, delete and recreate its node.
+//!
+//! A *view* is what the cache shows at one time. A view with `mzxid` 7 must equal the node as
+//! committed at zxid 7, and the next view must not be older. The last view must be current.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 

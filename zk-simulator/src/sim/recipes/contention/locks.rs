@@ -23,8 +23,8 @@ use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", FIXED_PREFIX_LOCK];
 
-/// The lock whose contenders all use the same `node_prefix`. Its node names have no unique id, so
-/// this lock skips the check of the queue order, and all deletions by an operator.
+/// The lock whose contenders all use the same `node_prefix`. A name does not identify a contender
+/// there, so the workload neither checks the queue order nor deletes nodes on purpose.
 const FIXED_PREFIX_LOCK: &str = "/locks/named";
 
 /// The node that each lock guards.
@@ -33,8 +33,7 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
 const MAX_TASKS: usize = 3;
-/// A plain wait is five times as likely as each of a try, a timeout and a cancellation. No attempt
-/// plans the deletion of a node during its wait (*interference*).
+/// Five of eight attempts wait for the lock. The others try once, time out or are cancelled.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 /// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
@@ -131,10 +130,10 @@ impl Worker<Locks> {
         lock
     }
 
-    /// Holds the lock for just one `sync`, to exercise `fast_handover`. With that option, the next
-    /// waiter trusts its watches instead of reading its own node again, but only if the lock was
-    /// held briefly (at most a second). Sometimes deletes that waiter's node before the release,
-    /// which the waiter must notice.
+    /// Releases the lock after one `sync`, and sometimes deletes the next waiter's node first.
+    ///
+    /// This tests `fast_handover`. After such a brief hold, the next waiter does not read its own
+    /// node again. It must learn of the deletion from its watches.
     async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
         _ = self.client.sync(lock).await;
         let next = self.oracle(|oracle| {

@@ -29,8 +29,7 @@ const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
-/// Trying once, a timeout and a cancellation each have the weight 1, so five of eight attempts wait
-/// for the lock. There is no interference: no operator deletes a node during an attempt.
+/// Five of eight attempts wait for the lock. The others try once, time out or are cancelled.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 

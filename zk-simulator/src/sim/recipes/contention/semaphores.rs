@@ -1,8 +1,8 @@
 //! The [`Semaphore`] workload: clients acquire one or several leases at once, cancel at any point,
-//! and lose leases, while operators delete nodes and change the number of leases.
+//! and lose leases, while operators delete nodes and change the limit.
 //!
 //! [`AssumedHolds`] lists the leases that clients believe they hold. Whenever a lease is granted,
-//! the number of those whose nodes still exist must not exceed the semaphore's maximum.
+//! the number of those whose nodes still exist must not exceed the semaphore's limit.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -17,11 +17,10 @@ use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, ClientEnded, Pause};
 use crate::sim::{Oracle, Phase, Violation};
 
-/// The node that sets the number of leases of `/sem/shared`. The other semaphores have fixed
-/// limits.
+/// The node that contains the limit of `/sem/shared`. The other semaphores have fixed limits.
 const LIMIT_NODE: &str = "/count";
 
-/// The number of leases of that semaphore once faults have ended: enough for any request.
+/// The highest limit of `/sem/shared`. It applies once faults have ended, and fits any request.
 const MAX_LEASES: u32 = 4;
 
 /// The node that holders write to.
@@ -31,7 +30,7 @@ const GUARDED: &str = "/guarded";
 struct SemaphoreSpec {
     path: &'static str,
     layout: SemaphoreLayout,
-    /// The number of leases; `None` if [`LIMIT_NODE`] sets it.
+    /// The limit; `None` if [`LIMIT_NODE`] sets it.
     max: Option<u32>,
     /// The parents of its nodes: first for the internal lock at which waiters queue, then for
     /// leases.
@@ -60,8 +59,8 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
 ];
 
 const MAX_TASKS: usize = 3;
-/// Relative to trying, timing out and cancelling, which each have the weight 1. Interference means
-/// that an operator deletes a node of the semaphore during the wait.
+/// Six of nine attempts wait for their leases. During one of the six, an operator deletes a node of
+/// the semaphore. The other three try once, time out or are cancelled.
 const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -137,7 +136,7 @@ impl Worker<Holders> {
         u32::try_from(self.between(1, max as usize)).expect("it is at most a u32")
     }
 
-    /// Changes the number of leases, and sets it to [`MAX_LEASES`] once faults have ended.
+    /// Changes the limit, and sets it to [`MAX_LEASES`] once faults have ended.
     async fn change_limit(self) {
         let client = &self.client;
         let max_leases = MAX_LEASES.to_be_bytes();
@@ -188,7 +187,7 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        // An error is excused if it was injected into a request below one of these paths.
+        // The call may fail if the simulator makes a server refuse a request for these paths.
         let used_paths = [spec.path, LIMIT_NODE];
         if let Some(leases) = self.acquire(&used_paths, attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
@@ -203,7 +202,7 @@ impl Worker<Holders> {
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }
-        let mut hold_guards: Vec<_> = leases
+        let mut registrations: Vec<_> = leases
             .iter()
             .map(|lease| assumed_holds.insert(lease.path(), HeldLease { spec_index, requested_after }))
             .collect();
@@ -211,7 +210,7 @@ impl Worker<Holders> {
         while let Some(lease) = leases.pop() {
             self.use_lease(&lease).await;
             // Removes this lease from `assumed_holds` before another client can acquire it.
-            hold_guards.pop();
+            registrations.pop();
             self.drop_or_release(&[path], lease, Lease::release).await;
         }
     }

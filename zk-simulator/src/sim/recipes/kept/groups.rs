@@ -284,9 +284,8 @@ impl Worker<Memberships> {
         let payload = format!("first of {unique_number}");
         let membership = match group.join(&id, &payload) {
             Ok(membership) => membership,
-            // The `Group` refuses an id that one of its memberships has. That includes a member
-            // that is still leaving, which `prepare_to_leave` has removed from `active_members`. So
-            // `has_joined_with_id` may be false.
+            // Do not require `has_joined_with_id` here. A member that is still leaving keeps its id
+            // in the `Group`, but is no longer in `active_members`.
             Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
                 self.count("refused to join twice");
                 return None;

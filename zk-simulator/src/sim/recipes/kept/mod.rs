@@ -1,15 +1,10 @@
-//! The workloads of nodes that a client keeps in existence across sessions: plain `KeptNode`s,
-//! group members and service instances. Begin with `nodes`.
+//! Checks for the recipes that keep a node in existence across sessions: `KeptNode`, group
+//! membership and service registration. Each submodule simulates one of them.
 //!
-//! A kept node must exist until its owner releases it. [`DeletionLedger`] allows a deletion if:
-//!
-//! * the owner has released the node, or its session has ended;
-//! * the same transaction recreates the node;
-//! * an *operator*, a task that interferes on purpose, has announced the deletion;
-//! * the node is a duplicate, because a stalled server delivered a create after its retry;
-//! * the delete was meant for an earlier node at that path: see [`raced_with_replacement`].
-//!
-//! The `Oracle` holds all committed transactions, and `deed` looks one up by its zxid.
+//! Such a node must exist until its owner releases it. For example, a client must not delete its
+//! node after a reconnect and create it again, because others would see it disappear. So tasks
+//! announce their deletions to the [`DeletionLedger`], which checks each committed deletion. That
+//! includes *operators*, the tasks that delete other clients' nodes on purpose.
 
 mod groups;
 mod nodes;
@@ -33,14 +28,14 @@ pub use services::Services;
 struct DeletionLedger {
     /// The workloads take numbers from this counter to make names and data unique.
     last_number: u64,
-    /// A unique part of each sequential node's name, such as `seq-7-`. At most one node with that
-    /// part may exist at a time.
+    /// The *tag* of each sequential node: a unique part of its name, such as `seq-7-`.
     sequential_tags: BTreeSet<String>,
     /// The released nodes, each by its path or its sequential tag, with the releasing session.
     released: BTreeSet<(String, SessionId)>,
     /// Nodes that operators have deleted, or are about to delete.
     operator_deletes: BTreeSet<String>,
-    /// The paths of duplicate nodes, which their owners must delete.
+    /// Duplicate nodes, which their owners must delete. They arise when a stalled server delivers a
+    /// create after its retry.
     late_duplicates: BTreeSet<String>,
     /// Set when one transaction deletes and recreates a node. A task clears it, and counts the
     /// event for coverage.
@@ -65,7 +60,7 @@ impl DeletionLedger {
         }
     }
 
-    /// Checks that no two nodes have the same tag, unless a late write explains the second.
+    /// Checks that no two nodes have the same tag, except for `late_duplicates`.
     fn check_sequential_is_unique(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(tag) = self.sequential_tags.iter().find(|tag| change.path.contains(*tag)) else { return Ok(()) };
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
@@ -79,6 +74,8 @@ impl DeletionLedger {
         ensure(copies.len() <= 1, "registration", || format!("there are two of one: {copies:?}"))
     }
 
+    /// Allows a deletion if the same transaction recreates the node, if the owner's session ends,
+    /// or if `may_delete` finds a reason.
     fn check_deletion(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let before_deletion = Zxid(change.zxid.0 - 1);
         // A node that one transaction both creates and deletes was never visible.
@@ -89,6 +86,7 @@ impl DeletionLedger {
         }
         let has_session_ended =
             oracle.session(node.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
+        // `deed` looks up a committed transaction.
         let deleter = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
         if has_session_ended || self.may_delete(deleter, node, change, oracle) {
             return Ok(());

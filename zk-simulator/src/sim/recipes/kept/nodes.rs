@@ -1,20 +1,15 @@
 //! Simulates users of [`KeptNode`], which recreates its node whenever that is lost.
 //!
-//! Each task keeps a node of a random [`Kind`], changes its data, releases it, and starts over. It
-//! also plays an operator, who deletes or overwrites the nodes of other processes. When a process
-//! is killed, another one takes over its paths.
+//! For example, a task keeps `/kept/own-7`, changes its data, and releases it. Meanwhile, its
+//! session may expire. A task of another process may act as an *operator*, and delete or overwrite
+//! the node. If the first process is killed, another one inherits the path.
 //!
 //! There are two checks against the [`Oracle`], the committed history:
 //!
-//! * Each deletion of an ephemeral node needs a reason: its session ended, its task released it, an
-//!   operator deleted it, or the same transaction recreated it. This catches a client that
-//!   needlessly recreates its node after a reconnect, or deletes the node of another.
-//! * At rest, after all faults have ended, each handle's state must match the tree.
+//! * Each deletion of an ephemeral node needs a reason, such as a release or a session's end.
+//! * *At rest*, after all faults have ended, each handle's state must match the tree.
 //!
 //! The `count` calls only record which situations a run has covered.
-//!
-//! A task is a `Worker`. Its `shared` field is the `Keepers`, which all processes have in
-//! common.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +116,7 @@ struct StateHistory {
     was_blocked: bool,
 }
 
+/// The state that the tasks of all processes share, as `self.shared`.
 #[derive(Default)]
 struct Keepers {
     /// Records the reasons for deletions, and checks each committed deletion against them.
@@ -320,9 +316,8 @@ impl Worker<Keepers> {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
-                    // `established` waits until the node exists. An inherited path can delay that
-                    // until the predecessor's session expires, so cancel the call at a random early
-                    // point. Any small number of polls would do.
+                    // Cancel the call early. On an inherited path, it could wait until the
+                    // predecessor's session expires.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
