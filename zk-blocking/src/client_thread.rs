@@ -56,8 +56,8 @@ const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 mod state {
     /// The owner runs the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
-    /// The driver has to run once more. If the loop had no owner, the background thread has been
-    /// told to take over, and already counts as the owner.
+    /// The owner must run the driver once more. If the loop had no owner, this falls to the
+    /// background thread.
     pub(super) const NOTIFIED: u8 = 1;
     /// The owner sleeps in the poll, or is about to.
     pub(super) const ASLEEP: u8 = 2;
@@ -171,10 +171,9 @@ impl ClientThread {
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // If the loop has an owner, returning is safe: that thread will send the caller's request.
-        // It was either notified of the request, or took over after the request was queued. Without
-        // an owner, `wake` may have notified no thread, so even a caller that is done must run the
-        // driver.
+        // If the loop has an owner, that thread will send the caller's request, so the caller may
+        // return. Without an owner, no other thread may know of the request (see `wake` below). The
+        // caller must then run the driver, even if it is already done.
         if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
@@ -209,9 +208,9 @@ impl ClientThread {
     /// This does not block on the mutex. A busy caller would then pay a system call for each
     /// unlock, only to lock again before the background thread has woken up.
     fn try_lock_in_background(&self) -> Option<MutexGuard<'_, Option<EventLoop>>> {
-        // A caller unlocks, and then swaps this flag. Either it sees `true` and unparks this
-        // thread, or this swap reads its write, and so `try_lock` sees the unlock. A plain store
-        // would not guarantee the latter.
+        // A caller may be unlocking right now, and swaps this flag afterwards. If our swap comes
+        // first, the caller sees `true` and unparks this thread. If it comes second, it reads the
+        // caller's write, so `try_lock` sees the unlock. A plain store would not guarantee that.
         self.is_background_parked.swap(true, SeqCst);
         let event_loop = match self.event_loop.try_lock() {
             Ok(event_loop) => event_loop,
@@ -255,8 +254,8 @@ impl ClientThread {
             }
             // The state is already `ASLEEP`, so an `interrupt` after this check wakes the poll.
             let should_stop = is_done() || self.waiting_callers.load(SeqCst) > 0;
-            // If the release fails, `notify` has also woken the poll, so the driver soon runs
-            // again.
+            // The release fails if another thread has just called `notify`. That call also wakes
+            // the poll, so the sleep below is short.
             if should_stop && self.try_release() {
                 return;
             }

@@ -1,15 +1,14 @@
 //! Blocks a thread on a future.
 //!
-//! A client's event loop is behind a mutex. The thread that holds it *drives* the client: it does
-//! the socket IO. By default that is the client's background thread, but handing each request to it
-//! would cost two thread switches.
+//! A client's background thread normally does its socket IO, but handing it a request costs two
+//! thread switches. So a waiting thread may *drive* the client: do that IO itself.
 //!
-//! So a thread that waits for a reply may drive the client itself. Afterwards, the background
-//! thread stays idle for a moment, because another request is likely.
+//! For example, `client.get_data("/a").wait()` polls a future, which queues a request. The thread
+//! then learns from `take_client_to_drive` which client has work to do. It drives that client, and
+//! so writes the request and reads the reply.
 //!
-//! A request that is queued inside `wait` does not wake an idle background thread. It only records
-//! its client in a thread-local, which `take_client_to_drive` empties. The waiting thread must then
-//! drive that client or notify the background thread, so that the request is sent.
+//! The background thread may not know of that request. So a thread that takes a client but does not
+//! drive it must call `notify`, which makes another thread send the request.
 
 use std::{
     fmt,
@@ -161,7 +160,7 @@ impl Iterator for Events<'_> {
 /// Blocks a thread until it is woken.
 struct Parker {
     thread: Thread,
-    is_notified: AtomicBool,
+    is_woken: AtomicBool,
     /// The client that the thread drives meanwhile.
     driven_client: Mutex<Option<Arc<ClientThread>>>,
 }
@@ -171,18 +170,18 @@ impl Parker {
         self.driven_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drives a client until this thread is notified or the time is up, or until it should leave
-    /// that to another thread.
+    /// Drives a client until this thread is woken or the time is up. Returns earlier if other
+    /// replies are outstanding too; another thread then drives.
     fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
         *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
-        client_thread.drive_until(|| self.is_notified.load(SeqCst) || has_timed_out(), deadline);
+        client_thread.drive_until(|| self.is_woken.load(SeqCst) || has_timed_out(), deadline);
         *self.driven_client() = None;
     }
 
-    /// Sleeps until this thread is notified.
+    /// Sleeps until this thread is woken.
     fn park(&self, deadline: Option<Instant>) -> Result<(), Elapsed> {
-        while !self.is_notified.load(SeqCst) {
+        while !self.is_woken.load(SeqCst) {
             match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
                 None => thread::park(),
                 Some(Duration::ZERO) => return Err(Elapsed),
@@ -195,7 +194,7 @@ impl Parker {
 
 impl Wake for Parker {
     fn wake(self: Arc<Self>) {
-        if self.is_notified.swap(true, SeqCst) {
+        if self.is_woken.swap(true, SeqCst) {
             return;
         }
         // A thread that drives a client waits for its sockets, where `unpark` would not reach it.
@@ -209,21 +208,22 @@ impl Wake for Parker {
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
     let is_driving = ThreadRole::current() == ThreadRole::InDriver;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
-    // If this call is nested in another `wait`, our future may depend on its unsent requests.
+    // An outer `wait` on this thread may have queued requests that `future` depends on. Have
+    // another thread send them.
     if let Some(client_thread) = take_client_to_drive() {
         client_thread.notify();
     }
     let parker = Arc::new(Parker {
         thread: thread::current(),
-        is_notified: AtomicBool::new(false),
+        is_woken: AtomicBool::new(false),
         driven_client: Mutex::new(None),
     });
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
     loop {
-        // Reads the clock first, so that a result that was ready by the deadline is still polled.
+        // Read the clock before polling, so that the future gets one last poll after the deadline.
         let has_timed_out = deadline.is_some_and(|deadline| deadline <= Instant::now());
-        parker.is_notified.store(false, SeqCst);
+        parker.is_woken.store(false, SeqCst);
         let polled = {
             let _role = ThreadRole::InWait.enter();
             future.as_mut().poll(&mut Context::from_waker(&waker))
@@ -241,7 +241,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         if let Some(client_thread) = client_to_drive {
             parker.drive_client(client_thread, deadline);
         }
-        // `park` does not check the deadline if the thread is already notified. Without this check,
+        // `park` does not check the deadline if the thread is already woken. Without this check,
         // a future that keeps waking itself would never time out.
         if has_timed_out {
             return Err(Elapsed);

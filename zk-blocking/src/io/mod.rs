@@ -42,7 +42,7 @@ const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
 
 /// What a driver shares with the loop that polls for it: events go in, and a deadline comes out.
 ///
-/// After any event, the loop turns the driver, which checks all its sockets. There is usually one,
+/// After any event, the loop polls the driver, which checks all its sockets. There is usually one,
 /// so all have the same token, and an event counts for all.
 #[derive(Debug)]
 pub(crate) struct Reactor {
@@ -62,7 +62,7 @@ struct State {
     close_generation: u64,
     /// The time at which the driver's turn began.
     now: Instant,
-    /// When the driver has to be turned next.
+    /// When the next turn is due.
     deadline: Option<Instant>,
     /// The sockets of all connections, also of those that are still being opened.
     sockets: Vec<Arc<Socket>>,
@@ -122,7 +122,7 @@ impl Reactor {
         read != ReadAhead::Nothing
     }
 
-    /// Returns the time until the driver has to be turned.
+    /// Returns the time until the next turn is due.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         let deadline = self.state().deadline?;
         Some(deadline.saturating_since(self.now()))
@@ -177,9 +177,9 @@ impl Connection {
 
     /// Returns how many bytes to read.
     ///
-    /// `Socket::read` zeroes that many bytes first, so the size is capped. Only on Unix can it skip
-    /// the zeroing, by a conversion that may copy the buffer. It does so for reads above the cap,
-    /// so a large frame gets all spare capacity there.
+    /// The size is normally capped, because `Socket::read` must zero the memory first. On Unix, it
+    /// skips the zeroing for reads above the cap, but may have to copy the buffer. So only large
+    /// frames are read that way.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.

@@ -192,11 +192,9 @@ impl GuardedCommand {
     /// Makes the client report a loss earlier, so that the command's `--grace` period ends before
     /// another client can get the lock. Warns if the session timeout is too short for that.
     ///
-    /// A lock guard reports a loss some time before its session can expire: the *validity margin*,
-    /// usually a quarter of the session timeout. The command cannot count on that time, because the
-    /// session may expire earlier than the client expects if its server fails. So this adds
-    /// `--grace` to the margin, up to another quarter. With a 20 s timeout and `--grace 2s`, the
-    /// margin grows from 5 s to 7 s.
+    /// With a 20 s session timeout, a disconnected client normally reports the loss 5 s before it
+    /// expects the session to expire. This *validity margin* is not spare time: a session can
+    /// expire earlier than expected if its server fails. So `--grace 2s` raises the margin to 7 s.
     pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         // A command that is left running, or is killed at once, has no grace period.
@@ -235,6 +233,7 @@ fn kill_descendants(running: &RunningCommand, descendants: &mut Descendants, pat
 fn unreported_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
     let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
     let is_session_valid = valid_until.is_some_and(|time| time > Instant::now());
-    // If the validity has run out, a report is on its way. Otherwise, only poll once.
+    // If the session may have expired, wait for the client to report the loss. Otherwise, poll
+    // once.
     lost.wait_timeout(if is_session_valid { Duration::ZERO } else { LOSS_REPORT_TIMEOUT }).ok()
 }

@@ -1,17 +1,13 @@
 //! Merges the sources of client settings.
 //!
-//! Each source overrides those below it:
+//! Command-line options override environment variables, which override the Java client's files
+//! (`--client-config`, `--jaas`).
 //!
-//! 1. in `zk shell`, the options on the current line, and then that line's `--client-config` file;
-//! 2. the options of the process;
-//! 3. environment variables;
-//! 4. the Java client's files (`--client-config`, `--jaas`).
+//! A line in `zk shell` can have its own options, which override all of these. For example, in a
+//! shell started with `-s a:2181`, the line `ls -s b:2181 /` connects to `b`. If the line has a
+//! `--client-config` file, that file ranks directly below the line's options.
 //!
-//! `option_settings` holds sources 1 and 2. `merged_settings` adds the others. In `a.or(b)`, the
-//! settings of `a` win.
-//!
-//! The options of the process go through `load`. Those of a shell line go through `inherit_from`,
-//! which copies the shell's settings and then calls `load`.
+//! Throughout this file, `x.or(y)` prefers the settings of `x`.
 
 use zk_settings::Settings;
 
@@ -26,7 +22,8 @@ impl Options {
         if self.is_shell_line_with_client_config() {
             from_command_line = self.add_client_config_of_shell_line(from_command_line)?;
         }
-        // So far, `option_settings` has only what a shell line inherits from the shell.
+        // `option_settings` collects what overrides the environment. For a shell line, it already
+        // holds the shell's options.
         self.option_settings = from_command_line.or(self.option_settings);
         // Java's files may be pipes, which can be read only once.
         if self.cached_settings.is_none() && self.has_java_files() {
@@ -38,8 +35,8 @@ impl Options {
     /// Completes a line's settings from its `--client-config` file. The file is read now, because
     /// it must override the shell's options, unlike a file that `merge_all_sources` reads.
     fn add_client_config_of_shell_line(&mut self, line: Settings) -> Result<Settings, Failure> {
-        // A file with `zookeeper.ssl.*` keys is refused if no source turns TLS on or off. The
-        // shell's options and the variables are not merged yet, and this call skips that check.
+        // A file with `zookeeper.ssl.*` keys is normally refused unless some source turns TLS on or
+        // off. Skip that check, because the shell's options and the variables are not merged yet.
         let skips_tls_check = true;
         let line = line.over_client_config(skips_tls_check)?;
         // `Options::servers` looks at this field first, so the file's servers must be here to
@@ -121,9 +118,8 @@ impl Options {
 
     /// Merges options, environment variables and Java's files, in this order of priority.
     fn merge_all_sources(&self) -> Result<Settings, Failure> {
-        // `from_variables` fails on an invalid value, but an overridden variable must not cause an
-        // error. Nor must `ZK_SERVERS`, which each command validates itself. So it is parsed
-        // separately, and ignored here if it is invalid.
+        // `from_variables` fails on an invalid value, so hide the variables that an option
+        // overrides. Hide `ZK_SERVERS` too, because each command reports invalid servers itself.
         let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());

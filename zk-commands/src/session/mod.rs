@@ -1,7 +1,7 @@
 //! The session of a command: opened before the command, and closed after it or when the user
 //! interrupts it.
 //!
-//! In the shell, all commands share one session, and an interrupt only ends the command.
+//! In `zk shell`, all commands share one session, and an interrupt only ends the command.
 
 mod failures;
 mod pair;
@@ -111,9 +111,8 @@ impl Session {
         call.resend().timeout(self.request_timeout).wait().map_err(ReadError)
     }
 
-    /// Returns the same session with a separate output, so that a command can read trees while it
-    /// prints results. Printing borrows `output` mutably, which rules out a reader that borrows the
-    /// whole session.
+    /// Returns the same session with a separate output. A tree walk can borrow the clone, while
+    /// printing borrows the original mutably.
     pub(crate) fn clone_for_reading(&self, options: &Options) -> Self {
         Self {
             client: self.client.clone(),

@@ -1,11 +1,10 @@
-//! Warns during an export about what an import with default options would not restore.
+//! Warns during an export about what an import with default options would not restore: nodes above
+//! the request size limit, and sequence counters.
 //!
-//! A node's [counter](super::counters) is the number that its next sequential child gets. An import
-//! raises it in *steps*, each of which creates and deletes a child. There are three warnings:
-//!
-//! * A counter is *lost*: the file omits it, so the server would hand out old numbers again.
-//! * A counter is *skipped*: restoring it would take more steps than an import allows.
-//! * A node exceeds the request size limit.
+//! A node's [counter](super::counters) is the number of its next sequential child. Take an empty
+//! queue whose counter is 100. If the file omits the counter, the imported queue starts again at 0.
+//! If the file has it, the import creates and deletes a child 100 times. It allows only a limited
+//! number of these *steps*, and skips counters that need more.
 
 use zk_proto::{Limits, record::Acl};
 
@@ -40,9 +39,8 @@ impl<'a> ImportForecast<'a> {
 
     /// Prints the warnings.
     ///
-    /// To warn of lost counters too, pass `omitted_counters`. It has visited the exported nodes,
-    /// and knows which counters would *lag*: recreating the children leaves them lower than in the
-    /// source.
+    /// To warn of counters that the file omits, pass `omitted_counters`. It finds the counters that
+    /// recreating the children would leave lower than in the source.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);
@@ -71,8 +69,8 @@ impl<'a> ImportForecast<'a> {
     }
 
     fn warn_of_lost_counters(&self, omitted: LagFinder) {
-        // Not every lagging counter is lost: an import also advances counters past the numbers in
-        // child names, for example to 42 for `item-0000000041`.
+        // An import recovers some counters from child names, for example 42 from `item-0000000041`.
+        // Warn only of those that still end up too low.
         let mut lost = omitted.finish();
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
         if let Some(first) = lost.first() {

@@ -1,4 +1,7 @@
 //! Builds the errors that explain why a client has no connection.
+//!
+//! A `ConnectFailure` lists each server's last error, such as "connection refused", and the likely
+//! cause. The *driver* is the task that does the client's IO, so no connection works without it.
 
 use core::{
     task::{Context, Poll},
@@ -19,8 +22,8 @@ impl Client {
             let time_disconnected = state.session.metrics().disconnected;
             Readiness::Ready(time_disconnected)
         });
-        // The message shows whole milliseconds. `connect_failure` searches the last `waited` for a
-        // cause, so rounding down could make it miss the first attempt.
+        // The message shows whole milliseconds. Round up, because `waited` is also how far back
+        // `connect_failure` looks for a cause, and that must include the first attempt.
         let round_up = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
         failed.map(|waited| self.connect_failure(round_up(waited)).into())
     }
@@ -49,8 +52,8 @@ impl Client {
 
     /// Returns why the client has no connection, if it is trying to get one.
     pub(super) fn no_connection(&self) -> Option<ConnectFailure> {
-        let is_dialling = matches!(self.state(), State::Connecting | State::Suspended { .. } | State::PresumedLost);
-        is_dialling.then(|| self.connect_failure(self.metrics().disconnected))
+        let is_connecting = matches!(self.state(), State::Connecting | State::Suspended { .. } | State::PresumedLost);
+        is_connecting.then(|| self.connect_failure(self.metrics().disconnected))
     }
 
     /// Collects each server's last error, and the session's diagnosis of why it has had no

@@ -115,11 +115,11 @@ impl Elect {
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
         let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
 
-        // The command has ended, so a leader must make way for the next candidate. That can apply
-        // after a loss too: the candidate may have regained leadership while the command stopped.
+        // Step down, unless leadership is already gone. `Lost` alone does not prove that: the
+        // client may have reconnected and regained leadership while the command was stopping.
         let is_still_lost = matches!(outcome, CommandOutcome::Lost(_)) && !candidacy.is_leading();
         if is_still_lost {
-            // Do not step down: a term that a disconnect has only interrupted resumes on reconnect.
+            // If only the connection was lost, this candidate can lead again after reconnecting.
             return Ok(outcome);
         }
         candidacy.relinquish(&term);

@@ -1,15 +1,10 @@
 //! Moves a tree: `mv`.
 //!
-//! ZooKeeper cannot rename a node, so `mv` copies the tree and deletes the source. It stops as soon
-//! as it notices that another client has changed the source, and leaves the remaining nodes there.
+//! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
+//! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
 //!
-//! A change can also happen between the last check and the delete. The server then refuses the
-//! delete only if the node has new data or children. It does not refuse if the node was recreated,
-//! got a new ACL (a "list" in the help text), or handed out a sequence number.
-//!
-//! `mv` cannot prevent the loss of those three changes, but it reports it. The node's final `Stat`
-//! shows them, and a delete returns no `Stat`. So [`Move`] empties each node with `setData` in the
-//! transaction that deletes it, and examines the `Stat` of that write.
+//! If `mv` notices that another client has changed the source, it stops deleting. The help text
+//! below says which changes it can notice too late. There, a "list" is an ACL.
 
 use clap::Args;
 use serde_json::json;
@@ -137,13 +132,12 @@ impl Mv {
         }
         let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
-        // A parent's counter numbers its sequential children. If it were lower in the copy (a
-        // *lag*), numbers would repeat. So find these parents, and plan to raise their counters.
+        // Find the parents whose next sequence number would be lower in the copy than in the
+        // source. The plan must advance their counters, or numbers would repeat.
         let mut counter_lags = LagFinder::new(source.session, target.session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
-        // Reads the data and the ACL of each node. Each ACL takes a request, so other commands
-        // spread these reads over several connections. `mv` uses only its own.
+        // Read the data and the ACL of each node, without opening further connections.
         for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, with_acl) {
             let (Position { path, .. }, content) = walked?;
             let content = content?;

@@ -1,7 +1,7 @@
-//! The syntax of zkCli's commands, as in ZooKeeper's package `org.apache.zookeeper.cli`.
+//! Parses the commands of zkCli, ZooKeeper's own shell (package `org.apache.zookeeper.cli`).
 //!
-//! `zk shell` accepts these lines besides its own commands. `zk` is this program, and zkCli is the
-//! shell that ships with ZooKeeper.
+//! This program's shell, `zk shell`, accepts them besides its own. Where both have a command,
+//! `zk`'s syntax wins: `get /app` is left to `zk`, but `get -w /app` is parsed here.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -146,8 +146,7 @@ impl Line {
             // Before 3.5, the version came after the data: `set /app text 3`. zkCli has only
             // absolute paths, so a line with a relative one is not zkCli's.
             "set" if self.arguments.len() == 3 => is_absolute() && self.argument_text(2).parse::<i32>().is_ok(),
-            // Without options, as in `get /app`, both syntaxes agree. So only one of zkCli's
-            // options, as in `get -w /app`, makes the line zkCli's.
+            // Without options, both syntaxes agree.
             _ => !self.options.is_empty(),
         }
     }

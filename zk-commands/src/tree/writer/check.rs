@@ -23,8 +23,8 @@ use crate::{
 pub(super) struct ChildChanges {
     pub(super) created: u32,
     deleted: u32,
-    /// Whether the plan raises the number that the next sequential child gets. Each *step* raises
-    /// it by one, by creating and deleting a temporary child.
+    /// Whether the plan raises the next sequence number, by creating and deleting temporary
+    /// children.
     pub(super) advances_counter: bool,
     /// The path of the first child to create, for error messages.
     first_created: Option<String>,
@@ -99,7 +99,8 @@ impl<'a> WritePlan<'a> {
         Ok(parents)
     }
 
-    /// Fails if the writes, or the temporary child of a counter step, would exceed a hard quota.
+    /// Fails if the writes would exceed a hard quota. Advancing a counter needs room for one more
+    /// node.
     fn check_quotas(&self, parents: &ChangesByParent) -> Result<(), Failure> {
         let growth = self.quota_growth();
         // Only `zk mirror` and `zk mv` plan deletions.
@@ -153,14 +154,15 @@ impl<'a> WritePlan<'a> {
     /// of a new node is missing or ephemeral.
     fn find_denied_nodes(&self, parents: &ChangesByParent) -> Result<BTreeSet<String>, Failure> {
         let candidates = self.paths_needing_trial(parents);
-        // First test many nodes in each trial. These trials delete only a temporary child, because
-        // an existing one could fail the whole batch with `NotEmpty`.
+        // First test many nodes in each trial. To test `DELETE`, create a child and delete it
+        // again. Deleting an existing child could fail the whole batch with `NotEmpty`.
         let suspects = trial::items_of_refused_batches(self.session, &candidates, |path| {
             trial_ops(path, self.needed_perms(path, parents), None)
         })?;
 
-        // Then test each node of the refused batches on its own. Now delete an existing child if
-        // possible: a temporary one also takes `CREATE`, which the plan may not need.
+        // Then test each node of the refused batches on its own. This time, test `DELETE` on an
+        // existing child if possible. Otherwise a node could fail for lack of `CREATE`, although
+        // the plan only deletes below it.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             trial_ops(path, self.needed_perms(path, parents), deleted_child)

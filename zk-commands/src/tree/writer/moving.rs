@@ -1,13 +1,13 @@
 //! Executes the plan of `zk mv`, which copies a tree and deletes the source. A small tree moves in
-//! one transaction; a large one is copied first and then deleted in batches. A source node must not
-//! be deleted if it has changed since it was copied.
+//! one transaction; a large one is copied first and then deleted in batches.
 //!
-//! A `multi` can check only data versions, which restart when a node is recreated, and do not cover
-//! ACLs or [sequence counters](crate::tree::counters). So there are two more checks:
+//! Suppose another client changes a source node's ACL after the node was copied. A versioned delete
+//! still succeeds, and the change is lost. The same can happen if the node was recreated, or its
+//! [sequence counter](crate::tree::counters) has advanced. So the move checks twice:
 //!
-//! 1. Directly before the `multi`, each node's `Stat` is compared with that of the copied node.
-//! 2. The `multi` *empties* each node with `setData` before it deletes it, because a delete returns
-//!    no `Stat`. This reveals a change since the first check, which is then reported.
+//! 1. Directly before deleting, it reads each node's `Stat`, and stops if the node has changed.
+//! 2. The deleting `multi` first *empties* each node with `setData`, only to get its final `Stat`.
+//!    A change that shows up here is already lost, but the move can report it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -166,7 +166,7 @@ impl<'a> Move<'a> {
         let plan = &self.checked.plan;
         for (node, result) in emptied.iter().zip(set_data_results) {
             let OpResult::DataSet(stat) = result else { continue };
-            if !self.has_same_acl_and_counter(node, stat) {
+            if !self.has_unchanged_metadata(node, stat) {
                 let (path, _) = node;
                 plan.session.failures.report(plan.refusal(path, Exit::Conflict, CHANGED_LATE));
             }
@@ -188,7 +188,7 @@ impl<'a> Move<'a> {
         let read = |(path, _): &&SourceNode| client.exists(path).resend().timeout(*request_timeout).send();
         for (node @ (path, copied), now) in pipelined(nodes, read) {
             match now {
-                Ok(Some(now)) if now.mzxid == copied.mzxid && self.has_same_acl_and_counter(node, &now) => {}
+                Ok(Some(now)) if now.mzxid == copied.mzxid && self.has_unchanged_metadata(node, &now) => {}
                 // The command could read the node for the copy, so `NoAuth` means a new ACL.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     return Err(plan.refusal(path, Exit::Conflict, CHANGED_BY_OTHER_CLIENT));
@@ -199,9 +199,9 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// Returns whether this is the copied node, with the same ACL and the same counter.
-    /// `has_same_acl` also compares the `czxid`, so it detects a recreated node.
-    fn has_same_acl_and_counter(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
+    /// Returns whether a source node still has the `czxid`, ACL and sequence counter that it had
+    /// when it was copied. `has_same_acl` covers the first two.
+    fn has_unchanged_metadata(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
         // `cversion` is creates plus deletes of children, and `num_children` is creates minus
         // deletes. So their sum is twice the creates, and the move's own deletes do not change it.
         let doubled_counter = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);

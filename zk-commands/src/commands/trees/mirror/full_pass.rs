@@ -149,7 +149,8 @@ impl MirroredTrees<'_> {
             }
             Ok(())
         })?;
-        // Each blocked path was reported as a failure. Any other new failure is a failed read.
+        // The comparison reports a failure for each unreadable node, and for each path that an
+        // ephemeral node blocks. Only the former count here.
         comparison.has_unreadable_nodes =
             self.source.session.failures.count() > earlier_failures + comparison.blocked_by_ephemerals;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
@@ -227,9 +228,8 @@ impl MirroredTrees<'_> {
 
     /// Returns the user's answer, or `None` if no question was asked.
     fn ask_about_deletions(&self, facts: &str) -> Result<Option<Answer>, Failure> {
-        // A redirected standard error suggests a script, which a question would hold up. That is
-        // worth risking only if the target looks like the result of an unset variable. What matters
-        // for that is the path as typed, whatever the chroot.
+        // A redirected standard error suggests a script, which a question would block. Ask anyway
+        // if the target was typed as `/`, because an unset variable may have caused that.
         let seems_unattended = !io::stderr().is_terminal();
         let is_target_suspicious = self.target.path == "/";
         if seems_unattended && !is_target_suspicious {

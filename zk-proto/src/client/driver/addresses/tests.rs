@@ -1,6 +1,7 @@
-//! Tests the order in which a dial tries the IP addresses of one server name.
+//! Tests the order in which a *dial*, an attempt to connect, tries a server's IP addresses.
 //!
-//! An address that did not answer a dial is *silent*. For a while, later dials try it last.
+//! If a name resolves to addresses 1, 2 and 3, and 1 does not answer, then 1 is *silent*. For a
+//! while, later dials use the order 2, 3, 1.
 
 use super::*;
 

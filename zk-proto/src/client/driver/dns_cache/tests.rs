@@ -1,13 +1,10 @@
 //! Tests of the DNS cache, which lets a client reconnect while its name server is slow or fails.
 //!
-//! Each dial (attempt to connect) has three steps:
+//! Suppose `h` has resolved to 10.0.0.1. The next *dial* (attempt to connect) looks it up again. If
+//! that fails, or takes over 100 ms (`LOOKUP_HEAD_START`), the dial gets 10.0.0.1 as a *fallback*.
 //!
-//! 1. `look_up` starts a lookup, unless one is running or has left an answer that no dial has used.
-//! 2. `poll` stores the answers of finished lookups.
-//! 3. `take` consumes the answer, and remembers its addresses as the *fallback*. A later dial gets
-//!    the fallback if its lookup fails, or takes longer than `LOOKUP_HEAD_START`.
-//!
-//! `is_busy` tells the driver to keep polling, because a lookup is running or a dial is waiting.
+//! The tests act out a dial in three calls: `look_up` starts a lookup, `poll` stores its answer,
+//! and `take` consumes it. The cache `is_busy` while a lookup is running or a dial is waiting.
 
 use core::{future::Ready, task::Waker};
 
