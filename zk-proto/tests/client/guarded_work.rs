@@ -145,12 +145,13 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
-/// A guard's node outlives a presumed loss if the session does, and would block the same client's
-/// next acquire. So an acquire deletes the node of a guard that has *reported* its loss.
+/// `run` must drop the work before it reports the loss.
 ///
-/// That deletion lets another client take the lock, which is unsafe while the work still exists. So
-/// `run` must drop the work first, and report the loss afterwards. To check the order, this test
-/// starts an acquire in the work's destructor. That acquire must leave the node alone.
+/// If the session survives an outage, so does the lost guard's node. Once the guard has reported
+/// its loss, the client's next acquire deletes that node. Another client can then take the lock,
+/// which is unsafe while the work still exists.
+///
+/// This test starts an acquire in the work's destructor. That acquire must leave the node alone.
 #[test]
 fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     /// Begins an acquire in its destructor, as another thread may at that moment.

@@ -6,15 +6,11 @@
 //! The next holder's node would get the same name, and the late delete would remove it. So a recipe
 //! must make the late write fail, clean up after it, or wait until it can no longer arrive.
 //!
-//! With the fault `Lost::RequestUntilStallEnds`, the write is late. With
-//! `Lost::ReplyOfStalledServer`, the client sees the same stall, but the write is already applied.
-//! With `Lost::Request`, no server stalls: the connection breaks, and the write never arrives.
-//!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`, whose
 //! session timeout is 10 s. Counted from the lost write, a stall goes like this:
 //!
-//! * At 0 s, the connection breaks. The client dials the stalled server again, which holds back
-//!   that handshake too.
+//! * At 0 s, the connection breaks. The client reconnects to the stalled server, which holds
+//!   back that handshake too.
 //! * At 2 s, the client abandons the handshake, and resumes its session on a new connection.
 //! * At 10 s, [`with_late_write`] ends the stall. The old handshake moves the session back to the
 //!   stalled server, so the leader accepts the write from there.
@@ -99,9 +95,11 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
-    // With reusable names, the release waits for all of `late_write_wait`, unless no server has
-    // stalled. With a unique name, a late delete cannot hit another holder's node, so the release
-    // waits only for the reconnect.
+    // * A server stalls with the delete, and the name can be reused. The release waits for all of
+    //   `late_write_wait`.
+    // * The delete is just lost. No server has stalled, so the release does not wait.
+    // * The name is unique, so a late delete cannot hit another holder's node. The release waits
+    //   only for the reconnect.
     let cases = [
         Case { reuses_names: true, loss: Lost::RequestUntilStallEnds, release_secs: 12 },
         Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
@@ -397,6 +395,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         for (index, (op, call)) in calls.into_iter().enumerate() {
             // Keep the previous call's stall from affecting this one.
             env.sleep_ms(60_000).await;
+            // The client sees the usual stall, but the server has applied the write before it.
             env.disconnect_at_next(op, Lost::ReplyOfStalledServer);
 
             let took = timed(&env, async { call.await.unwrap() }).await;
@@ -449,9 +448,9 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
-    // The create of a cancelled join is applied at once, and the client deletes that node after the
-    // reconnect. But it has seen a stall, so it keeps looking for a late `/g/me`. It must spare the
-    // node that it then creates on purpose, with a plain `create` or a second `join`.
+    // The first join creates `/g/me`, and the server stalls before it replies. The join is
+    // cancelled, so the client deletes the node after the reconnect. Because of the stall, it also
+    // keeps looking for a late create. It must not mistake the next `/g/me` for one.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();

@@ -5,8 +5,7 @@
 //!
 //! The window is a minimum, by default 32 reads or 512 writes, plus the requests that the server
 //! has answered in the last sixteenth of the session timeout. At 100 replies a second and a timeout
-//! of 10 s, it is 32 + 62 reads. To bound the server's memory, only the latest 8 MiB of requests
-//! and replies count towards the second term.
+//! of 10 s, it is 32 + 62 reads.
 //!
 //! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
 //! `BulkWrites`, and closing with a backlog.
@@ -55,9 +54,10 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
-/// A read takes as much room in the window as 16 writes. So the 32 + 125 reads of this window would
-/// make room for all 2,400 writes, and a heartbeat would wait behind them for 12 s. To prevent
-/// that, the window also limits the plain number of requests, here to 512 + 125, which take 3 s.
+/// The reads widen the window to 32 + 125 reads. A read takes as much room as 16 writes, so all
+/// 2,400 writes would fit. A heartbeat would wait behind them for 12 s, and the lock would be lost.
+///
+/// So the window also limits the number of requests, here to 512 + 125. Those take only 3 s.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -105,7 +105,8 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
     );
 }
 
-/// A server may have to buffer the replies to all reads in flight, so the window limits their size.
+/// A server may have to buffer the replies to all reads in flight. So only the latest 8 MiB of
+/// requests and replies widen the window.
 #[test]
 fn a_server_holds_about_8_mib_of_large_replies() {
     run(async |env| {

@@ -1,18 +1,13 @@
 //! Which writes of a burst fail when the connection is lost, and how `close` counts them.
 //!
 //! A disconnect leaves the outcome of all writes in flight unknown. The *window* limits their
-//! number. It grows as replies arrive, and returns to its minimum when the client is idle. That
-//! minimum is low for writes that a recipe cannot retry, such as `Queue::put`. The queue options
-//! `exact` and `put_again` enable retries.
+//! number. For example, an idle client that starts 800 `Queue::put` calls sends only 64 at first.
+//! If the server goes silent, the other 736 succeed on the next connection. The window grows as
+//! replies arrive, and returns to its minimum when the client is idle.
 //!
-//! A *plain* write is one whose operation the application chooses itself, such as `client.create`.
-//! The application may pipeline writes that depend on each other, such as creates of `/a` and
-//! `/a/b`. So when any write is lost, the oldest unanswered plain write fails with it, even
-//! if it was never sent, and so do all writes behind it. Writes queued ahead of it are sent on the
-//! next connection.
-//!
-//! The metric `abandoned_writes` counts the puts and plain writes that the client gives up after
-//! `close` was called: they get no reply, or need a retry that closing prevents.
+//! A *plain* write is one that the application builds itself, such as a `client.create` of `/a/b`.
+//! It may depend on an earlier write, such as the create of `/a`. So when any write is lost, the
+//! oldest unanswered plain write fails too, even if it was never sent. So do all writes behind it.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
@@ -233,15 +228,15 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
         let queue = prepare_idle_queue(&env).await;
         stop_answering_at_next_write(&env);
         let mut stuck = Box::pin(queue.put(b"stuck"));
-        let mut same_loss = Box::pin(queue.put(b"not applied"));
-        assert!(poll_once(zip(&mut stuck, &mut same_loss)).await.is_none());
+        let mut also_lost = Box::pin(queue.put(b"not applied"));
+        assert!(poll_once(zip(&mut stuck, &mut also_lost)).await.is_none());
         env.sleep_ms(1).await;
-        // `stuck` requests the child list to look for its entry, and is never polled again.
+        // `stuck` requests the child list to look for its item, and is never polled again.
         assert!(env.while_disconnected(poll_once(&mut stuck)).await.is_none());
 
-        // `same_loss` uses that list too. It does not find its entry there, but that proves
+        // `also_lost` uses that list too. It does not find its item there, but that proves
         // nothing: a consumer could have taken it.
-        assert_eq!(same_loss.await, Ok(Put::Unknown));
+        assert_eq!(also_lost.await, Ok(Put::Unknown));
 
         // A put that is lost later needs a new child list, though `stuck` still holds the old one.
         let mut fault = Some(Fault::Disconnect(Lost::Reply));
@@ -251,6 +246,7 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
     });
 }
 
+/// `abandoned_writes` counts the puts and plain writes that the client gives up after `close`.
 #[test]
 fn close_counts_the_writes_that_a_lost_connection_fails() {
     run_with_short_session(async |env| {

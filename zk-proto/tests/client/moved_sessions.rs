@@ -32,13 +32,12 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
     }
 }
 
-/// A restore from a backup can bring back the node of a released lock. So after each reconnect, the
-/// client looks for such nodes. It normally lists their parents, and recognizes the nodes by a
-/// unique tag in their names. It uses `getEphemerals` instead if the released nodes have more than
-/// two parents, or if one had no tag.
+/// A 3.5 server closes the connection on `getEphemerals`, so merely holding locks must not make the
+/// client send it.
 ///
-/// A 3.5 server closes the connection on that request. Nodes that are still held need no search, so
-/// they must not make the client send it.
+/// After each reconnect, the client looks for nodes that it has released, in case a restored backup
+/// has brought them back. It normally lists their parents, and recognizes the nodes by a tag in
+/// their names. It uses `getEphemerals` if there are more than two parents, or a node had no tag.
 #[test]
 fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(

@@ -1,14 +1,12 @@
 //! Bursts of exactly-once writes must not pile up receipts.
 //!
-//! A *receipt* (for updates, a *marker*) is an ephemeral node that is created with a write, to
-//! prove that it was applied. The transaction that closes a session lists all its ephemeral paths,
-//! and must not become too large.
+//! An exactly-once put to `/q` also creates an ephemeral node below `/q-receipts`. This *receipt*
+//! proves that the put was applied. A background task deletes it afterwards. But in a burst of
+//! 4,000 puts, those deletes wait behind all the puts. That is dangerous: the transaction that
+//! closes a session lists all its ephemeral paths, and must not become too large.
 //!
-//! Normally a background task deletes each receipt, but in a burst its requests wait behind all
-//! queued writes. So a session with 256 KiB of ephemeral paths deletes receipts *early*: right
-//! after the write's reply, ahead of the queue. It must spare the receipts that are still needed.
-//!
-//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
+//! So a session with 256 KiB of ephemeral paths deletes receipts *early*: right after the write's
+//! reply, ahead of the send queue. It must spare the receipts that are still needed.
 
 use std::cell::Cell;
 
@@ -54,8 +52,8 @@ async fn put_all(queue: &Queue, items: usize) {
     assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
 }
 
-/// Turns on early deletes: nine ephemeral paths of 30,000 characters exceed 256 KiB.
-async fn create_many_ephemerals(env: &TestEnv) {
+/// Nine ephemeral paths of 30,000 characters exceed the threshold of 256 KiB.
+async fn turn_on_early_deletes(env: &TestEnv) {
     for number in 0..9 {
         env.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
     }
@@ -106,7 +104,7 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
 #[test]
 fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemerals() {
     run(async |env| {
-        // Updates of `/n` create their markers below `/n-ops`.
+        // An update's receipt is called a *marker*. Those for `/n` are below `/n-ops`.
         env.other_client.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
         let update = Update::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
@@ -120,7 +118,7 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
         // Normally the background task looks the marker up before deleting it, starting with a
         // `sync`. So a `Delete` right after the write can only be an early delete.
         assert_eq!(request_after_write().await, Some(OpCode::Sync));
-        create_many_ephemerals(&env).await;
+        turn_on_early_deletes(&env).await;
         assert_eq!(request_after_write().await, Some(OpCode::Delete));
     });
 }
@@ -132,7 +130,7 @@ fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ep
     run(async |env| {
         let queue = exact_queue(&env.client, "/q").await;
         put_all(&queue, 1).await;
-        create_many_ephemerals(&env).await;
+        turn_on_early_deletes(&env).await;
         let mut take = Box::pin(queue.take());
         // Stop polling once the server has deleted the item, so the take never sees the reply.
         while !env.children("/q").is_empty() {
@@ -151,7 +149,7 @@ fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ep
 fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
     run_with_short_session(async |env| {
         let queue = exact_queue(&env.client, "/q").await;
-        create_many_ephemerals(&env).await;
+        turn_on_early_deletes(&env).await;
         // A stalled server keeps the first copy of the put, and may still apply it later.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
 

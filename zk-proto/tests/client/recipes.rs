@@ -118,8 +118,8 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     assert!(put.is_pending());
     server.run_until_idle();
 
-    // The oldest pending request is the retry. The first attempt's receipt is deleted in the
-    // background, so under the same name, that delete could remove the retry's proof.
+    // The oldest pending request is the retry. It needs a new receipt path, because the client
+    // deletes the first path in the background. That delete could remove the retry's receipt.
     assert_ne!(receipt_path(&server.requests[0]), first);
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
     assert!(

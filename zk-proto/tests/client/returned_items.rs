@@ -1,10 +1,10 @@
 //! Work queue items that a worker returns unfinished.
 //!
-//! A worker that has returned the same item twice *offers* it: it waits briefly, so that another
-//! worker can claim it. If none does, the worker may be the only one, and must still make progress.
-//! So it takes the item itself, and makes no offer during a *cooldown* of eight times the wait.
+//! A broken worker could take and return the same item forever, while healthy workers stay idle. So
+//! after the second time, it *offers* the item: it waits 750 ms for another worker to claim it.
 //!
-//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
+//! If none does, the worker may be the only one, and must still make progress. So it takes the item
+//! itself, and makes no offer during a *cooldown* of eight times the wait.
 
 use std::cell::Cell;
 
@@ -255,14 +255,14 @@ fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
         };
         let _workers = [20, 500].map(|millis| env.spawn(work(env.clone(), millis)));
 
-        let took = timed(&env, drained(&env)).await;
+        let took = timed(&env, wait_until_empty(&env)).await;
 
         assert_eq!(producer.dead_letters().len().await, Ok(10));
         took
     })
 }
 
-async fn drained(env: &TestEnv) {
+async fn wait_until_empty(env: &TestEnv) {
     while !env.children("/q/entries").is_empty() {
         env.sleep_ms(10).await;
     }
@@ -299,7 +299,7 @@ fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
         };
         let _workers = [true, false, false].map(|is_broken| env.spawn(work(env.clone(), is_broken)));
 
-        drained(&env).await;
+        wait_until_empty(&env).await;
         producer.dead_letters().len().await.unwrap()
     })
 }

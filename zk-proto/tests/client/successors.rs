@@ -1,13 +1,11 @@
-//! When new nodes replace old ones, a cache delays the removals until it has read the additions, so
-//! that no fresh view lacks both. After a second, it publishes the removals anyway, in a stale
-//! view.
+//! A cache shows the removal of a node together with the new nodes that may replace it.
 //!
-//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `env.client`
-//! is the client under test, and `env.other_client` has a separate session.
+//! For example, a writer creates `/t/new` and deletes `/t/old`. The cache could drop `/t/old` at
+//! once, but must read `/t/new` first. A snapshot (a *view*) in between would have neither. So the
+//! removal waits for that read. After a second, the cache shows it anyway, in a view marked stale.
 //!
-//! A *view* is a snapshot of a cache, and is *fresh* if it is not `is_stale`.
-//! `limit_replies_per_second` slows the cache's reads, so that it learns of a removal before it has
-//! read the new nodes.
+//! Tests run against an in-memory server in virtual time. `limit_replies_per_second` slows the
+//! cache's reads, so that it learns of a removal before it has read the new nodes.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 

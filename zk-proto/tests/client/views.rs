@@ -1,14 +1,12 @@
-//! Caches and the recipes built on them: what their snapshots (*views*) show, and how many reads
-//! they need, after reconnects, in bursts of changes, and without read permission.
+//! What caches show, and how many reads they need: after reconnects, in bursts of changes, and
+//! without read permission.
 //!
-//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! For example, one of 200 large nodes changes during an outage. The cache's snapshot (its *view*)
+//! is stale from the disconnect on. After the reconnect, the cache compares all 200 `Stat`s, and
+//! reads only the changed node. This *resync* makes the view fresh, which `cache.synced()` awaits.
 //!
-//! A view is *stale* while its cache may have missed changes, as after a disconnect, and *fresh*
-//! otherwise. A *resync* makes it fresh again. `cache.synced()` waits for a fresh view, whereas
-//! `view.synced()` returns the zxid of the last resync.
-//!
-//! An ACL change causes no event, so caches check their nodes periodically. Tests of permissions
-//! run on two server versions, because the in-memory 3.9 checks the ACL for `exists` and the
+//! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Tests of
+//! permissions run on two versions, because the in-memory 3.9 checks the ACL for `exists` and the
 //! in-memory 3.8 does not. Real servers check it since 3.8.4 and 3.9.2.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
@@ -167,7 +165,7 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         let tree_view = tree.synced().await.unwrap();
         let children_view = children_cache.synced().await.unwrap();
-        // If a burst made a cache resync, its zxid here would change.
+        // A view's `synced()` is the zxid of its last resync. The bursts must not change it.
         let synced_at = (tree_view.synced(), children_view.synced());
 
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
@@ -256,10 +254,12 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// The *pointer* is the node `current`, whose data names one of its siblings. The writer creates
 /// `v2`, points to it, and deletes `v1`, so on the server the pointer never dangles.
 ///
-/// A cache delays the removal of a node until it has read the new nodes, which may replace it. It
-/// hides those meanwhile, to show both changes in one step. So `/t/b/v2` can be hidden while the
-/// removal of `/t/a/v1` waits. But data updates are shown at once, so the update of `/t/b/current`
-/// must also reveal `/t/b/v2`.
+/// It could dangle in the cache, which holds back removals and new nodes to show them in one step:
+///
+/// * The removal of `/t/a/v1` waits, and the new `/t/b/v2` is held back with it.
+/// * `/t/b/current` changes to "v2". Data updates are shown at once.
+///
+/// So that update must also make the cache show `/t/b/v2`.
 #[test]
 fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
     run(async |env| {

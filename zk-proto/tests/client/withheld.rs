@@ -1,21 +1,16 @@
 //! Recipes recover from watch events that a server withholds.
 //!
-//! A server sends no event for a node that the client may not read (a *hidden* node), and a
-//! throttled server may not set a watch at all. So recipes periodically check their nodes with
-//! `exists`. These tests cover special cases and the cost of those checks;
-//! `every_recipe::withheld_events` has the basic case for each recipe.
+//! A server sends no event for a node that the client may not read (a *hidden* node). For example,
+//! a barrier is hidden and then deleted. A waiter that relied on its watch would wait forever. So
+//! recipes periodically *check* their nodes with `exists`.
 //!
-//! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
-//! Recipes take turns, and each turn checks one node. Each lock has its own turn, and all caches
-//! share one. A recipe also pauses for up to half an interval before it queues for its turn. So
-//! with `n` nodes, a change is found within `n + 1` intervals.
+//! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout. A
+//! recipe also pauses for up to half an interval before it asks for a check. So with `n` nodes, a
+//! change is found within `n + 1` intervals. `MAX_DETECTION_MS` is that bound for four nodes. Tests
+//! in which a request is refused allow twice as long, for the retry.
 //!
-//! `MAX_DETECTION_MS` is that bound for four nodes. Tests in which a check or read is refused allow
-//! twice as long, for the retry. `DELIVERY_MS` is much shorter, and only lets requests and events
-//! arrive.
-//!
-//! Nodes are hidden only from `env.client`, the client under test. `assert_notices` changes hidden
-//! nodes while a call waits, and asserts that the call still completes.
+//! These tests cover special cases, throttled servers and the cost of checks. The basic case for
+//! each recipe is in `every_recipe::withheld_events`. Nodes are hidden only from `env.client`.
 
 use crate::{
     hidden_nodes::{CHECK_INTERVAL_MS, DELIVERY_MS, MAX_DETECTION_MS, default_builder, run_on, run_on_3_8_and_3_9},
@@ -38,6 +33,7 @@ fn a_semaphore_is_acquired_after_its_maximum_was_raised_while_hidden() {
         let semaphore = Semaphore::new(&env.client, "/a", Maximum::Node("/max".into())).unwrap();
         let raise = async |owner: &Client| _ = owner.set_data("/max", &2_i32.to_be_bytes()).await.unwrap();
 
+        // Runs `raise` with the nodes hidden, and asserts that the waiting call still completes.
         assert_eq!(env.assert_notices(semaphore.acquire_many(2), raise).await.unwrap().len(), 2);
     });
 }
@@ -85,6 +81,7 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
     Barrier::new(&env.other_client, "/a").unwrap().set().await.unwrap();
     let barrier = Barrier::new(&env.client, "/a").unwrap();
     let mut wait = Box::pin(async move { barrier.wait().await.map_err(|error| error.code()) });
+    // `DELIVERY_MS` only lets requests and events arrive.
     assert_eq!(env.timeout_ms(DELIVERY_MS, &mut wait).await, None);
     wait
 }
@@ -363,7 +360,8 @@ fn detection_takes_one_more_interval_per_lock_and_one_for_all_caches() {
 
                 env.delete_hidden(guards[0].path()).await;
 
-                // One turn for each lock and one for all caches, plus an interval for the pause.
+                // Recipes take turns to check a node. Each lock has its own turn, and all caches
+                // share one. One more interval covers the pause.
                 let intervals = 1 + locks + u64::from(has_caches);
                 assert_eq!(env.timeout_ms(CHECK_INTERVAL_MS * intervals, guards[0].lost()).await, Some(Loss::Removed));
             }

@@ -1,14 +1,13 @@
-//! Fault injection for locks, semaphores, elections, time leases, partitioners, barriers, kept
-//! nodes, groups, service discovery, caches and `follow_ensemble`.
+//! Locks, elections, barriers and other coordination recipes recover from a fault at any request.
 //!
-//! Each test is rerun many times, with a fault at a different request of `env.client` (`ours`) each
-//! time. `env.other_client` (`theirs`) gets no faults. If the fault makes a call fail, `retry_once`
-//! retries it, whereas `none_if_injected_error` returns `None`. Both panic on other errors.
-//! `wait_for_retries` sleeps for 12 s, which outlasts the client's back-off.
+//! For example, the reply to a lock's create is lost. The contender must still get the lock when
+//! its rival releases it.
 //!
-//! `with_each_refusal_or_write_fault` refuses a request, loses a write's reply or delivers a write
-//! late. The session survives, so guards stay valid. `with_each_fault` also loses requests and
-//! sessions.
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run picks another request, and
+//! refuses it, loses its reply or delays it. The session survives, so guards stay valid.
+//! `with_each_fault` also loses requests and sessions.
+//!
+//! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
 
 use std::cell::Cell;
 
@@ -20,11 +19,12 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
     let ours = new_lock(&env.client);
     let theirs = new_lock(&env.other_client);
     let rival = theirs.acquire().await.unwrap();
+    // `retry_once` retries a call that the fault has made fail. It panics on other errors.
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let revoke_and_release = async {
-        // Let our `acquire` below get past its fault, and queue behind the rival.
+        // Sleeps for 12 s, so that our `acquire` below gets past its fault and joins the queue.
         env.wait_for_retries().await;
         let request_revoke = async || match revoke(&env.client, rival.path()).await {
             // In these runs, a write reaches the server even if its connection is lost. So the
@@ -70,6 +70,7 @@ fn contenders_of_one_client_without_unique_names() {
             assert_eq!(holders.replace(1), 0, "the lock has two holders");
             env.sleep_ms(1).await;
             holders.set(0);
+            // The release may fail, but only because of the fault.
             env.none_if_injected_error(held.release().await);
         };
         zip(work(), zip(work(), work())).await;
@@ -84,8 +85,7 @@ fn a_lock_with_a_fast_handover() {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
         let ours = new(&env.client);
         let theirs = new(&env.other_client);
-        // Three contenders hold the lock in turn, and ours is the third. `first` holds it from the
-        // start, so the count begins at 1.
+        // `first` holds the lock from the start, so the count begins at 1.
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
         let hold_briefly = async |guard: LockGuard| {

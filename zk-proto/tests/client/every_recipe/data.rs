@@ -1,20 +1,18 @@
 //! Fault injection for updates, counters, config releases and bulk writes: the reported outcome
 //! must match the server's state.
 //!
-//! Each script is rerun many times, with a fault at a different request of `env.client` each time.
-//! `retry_once` repeats a call only if that fault has made it fail.
+//! For example, the server applies an update, but the reply is lost. The client may report
+//! `Applied` or `Unknown`, but never `NotApplied`.
 //!
-//! `with_each_refusal_or_write_fault` injects three kinds of fault:
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run injects one of these
+//! faults at another request of `env.client`:
 //!
-//! * The server refuses a request with an error code.
+//! * The server refuses the request. If that makes the call fail, `retry_once` retries it.
 //! * The server applies a write, but the reply is lost.
 //! * A *late write*: the server stalls, and applies the write after the client has disconnected.
 //!
-//! It never drops a request. So a test can expect to find a write on the server even if the client
-//! reports `Unknown`. Only `with_each_fault` also drops requests and expires the session.
-//!
-//! `wait_for_retries` sleeps for 12 s of virtual time, which outlasts both back-offs and stalls.
-//! `can_determine_outcome` is true if the run has had no fault, or nothing but a lost reply.
+//! None of them drops a write, so tests expect to find it on the server even after `Unknown`. Only
+//! `with_each_fault` also drops requests and expires the session.
 
 use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;
@@ -31,6 +29,7 @@ impl TestEnv {
     /// caller can then check the server's data.
     async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
         if matches!(outcome, Outcome::Unknown) && self.has_late_write() {
+            // Sleeps for 12 s, which outlasts both back-offs and stalls.
             self.wait_for_retries().await;
         }
         self.expect_applied(outcome);
@@ -141,6 +140,7 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
             // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
             env.wait_for_retries().await;
             let set = env.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
+            // `can_determine_outcome` is true if the run has had no fault but a lost reply.
             assert!(set.applied().is_some() || !env.can_determine_outcome());
             let set = env.retry_once(async || map.compare_and_set(&map.current(), "a", &text).await).await;
             assert!(set.applied().is_some() || !env.can_determine_outcome());

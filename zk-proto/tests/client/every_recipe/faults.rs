@@ -1,15 +1,12 @@
-//! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
-//! lost request, reply or session.
+//! Checks that each [kind of recipe](Recipe) recovers from a fault at any of its requests.
+//!
+//! Each kind has its *scripts*: async functions that use the recipe. For example, one script
+//! acquires a lock and releases it. `with_each_fault` reruns it many times. Each run refuses
+//! another request of `env.client`, or loses the request, its reply or the session. The fault does
+//! not recur, so one retry must succeed. In the end, the client must have left no ephemeral node.
 //!
 //! Separate runs apply each write *late*: a server stalls with the write, the client reconnects and
 //! carries on, and only then does the write take effect.
-//!
-//! Faults affect only `env.client`. `none_if_injected_error` panics on errors that no fault
-//! explains. A fault does not recur, so a single retry must succeed. `wait_for_retries` sleeps for
-//! longer than any back-off, so that the recipe has recovered afterwards.
-//!
-//! A *script* is one of the async functions below. After each run of a script, `with_each_fault`
-//! also checks that the client has left no ephemeral node behind.
 
 use super::{
     fault_injection::{with_each_fault, with_each_write_applied_late},
@@ -63,6 +60,7 @@ fn run_with_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
     run(async |env| {
         let mut watcher = env.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
         script(&env).await;
+        // Sleeps for longer than any back-off, so that the recipe's background work is done.
         env.wait_for_retries().await;
         let mut written = Vec::new();
         while let Some(event) = poll_once(watcher.changed()).await {
@@ -203,6 +201,7 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     let node = holder.node();
     // A guard without a release method returns `None`, and is just dropped.
     if let Some(release) = holder.release() {
+        // The release may fail because of the fault. Any other error panics.
         if env.none_if_injected_error(release.await).is_some() {
             assert!(env.data(&node).is_none(), "{node} is left");
         }

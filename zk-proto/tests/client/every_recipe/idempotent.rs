@@ -1,20 +1,14 @@
 //! Writes with `.idempotent()`, which the client resends after a disconnect.
 //!
-//! A stalled server may still apply the original request after the resent one. This *late copy*
-//! could undo the caller's next write, so the call returns only when none can arrive any more.
+//! Suppose that a create of `/a` gets no reply, and is resent. Two things can go wrong:
 //!
-//! A resend can fail just because the original was applied. So after a refused resend, the client
-//! reads the node to find out. If it cannot tell, the call fails with `Error::Lost`.
+//! * The original was applied, so the resend fails with `NodeExists`. The client reads the node to
+//!   find out whether that has happened. If it cannot tell, the call fails with `Error::Lost`.
+//! * A stalled server applies the original after the resend. This *late copy* would bring `/a` back
+//!   if the caller had deleted it meanwhile. So the call returns only when no copy can arrive.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
 //! `with_each_*` functions rerun a test, with a fault at another request each time.
-//!
-//! `Lost::RequestUntilStallEnds` simulates a stalled server. It holds back the request, and applies
-//! it as a late copy if the test ends the stall. It also leaves the client's next handshake
-//! unanswered. So the client can resend only after that attempt to connect has timed out.
-//!
-//! `zip(a, b)` starts `a` first. If `b` is a write of `env.other_client`, it is applied between the
-//! lost attempt of `a` and the resend.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
@@ -77,7 +71,7 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 
 #[test]
 fn an_outage_during_the_wait_for_a_late_copy_does_not_fail_a_confirmed_write() {
-    // * 0 s: the server stalls, and the connection is lost.
+    // * 0 s: the connection is lost. A stalled server holds back the write and the next handshake.
     // * A few seconds later, the stalled handshake times out, because the session is short. The
     //   client reconnects, and the resend succeeds.
     // * 11 s: the outage begins.
@@ -154,6 +148,7 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
             lose_at_position(&env, 0, loss);
 
             let ours = env.client.set_data("/a", b"ours").version(0).idempotent();
+            // `zip` starts our write first. Theirs is applied between the original and the resend.
             let (ours, _) = zip(ours.into_future(), env.other_client.set_data("/a", b"theirs").into_future()).await;
 
             assert_eq!(ours, Err(expected));
@@ -165,15 +160,15 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
 #[test]
 fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
     // The new node has a child, or another version, so the server refuses the resend. The node is
-    // newer than the call, so the client cannot tell whether its lost attempt deleted the old one.
-    for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
+    // newer than the call, so the client cannot tell whether the original deleted the old node.
+    for extra_op in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
         run(async |env| {
             env.client.create("/a", b"").await.unwrap();
             lose_at_position(&env, 1, Lost::Reply);
 
             let delete = env.client.delete("/a").version(0).idempotent().into_future();
             let (deleted, created) =
-                zip(delete, env.other_client.multi().create("/a", b"").op(obstacle).into_future()).await;
+                zip(delete, env.other_client.multi().create("/a", b"").op(extra_op).into_future()).await;
 
             assert_eq!((deleted, created.err()), (Err(Error::Lost), None));
         });
@@ -181,7 +176,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
 }
 
 /// The client has seen this node's creation before the call. The same node still exists, which
-/// proves that the lost attempt failed too.
+/// proves that the original delete failed too.
 #[test]
 fn a_lost_delete_of_a_known_node_with_children_is_refused() {
     run(async |env| {

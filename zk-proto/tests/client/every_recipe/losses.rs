@@ -1,9 +1,12 @@
-//! Tests each cause of losing a guard with each [`Query`]: a method, such as `status` or `lost`,
-//! that reports whether the guard is still held. The query must report the loss in time, and must
-//! change nothing on the server. The exception is a lock's `lost`, which releases the guard's node.
+//! A holder learns in time that it has lost its guard, and asking has no side effects.
+//!
+//! A [`Query`] is a method that reports whether a guard is still held, such as `status` or `lost`.
+//! For example, a lock holder calls `status` throughout an outage. That must report the loss before
+//! the session can expire. And the server must see the same requests as in a run without the calls.
+//! The exception is a lock's `lost`, which releases the guard's node.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
-//! short session has a timeout of 10 s.
+//! session timeout is 10 s.
 
 use std::{cell::Cell, future::pending};
 

@@ -1,18 +1,14 @@
 //! Fault injection for queues: no item is lost or delivered twice.
 //!
-//! `with_each_refusal_or_write_fault` reruns a test many times. Each run hits a different request
-//! of `env.client` (`ours`) with a refusal (an error reply), a lost reply, or a late write (one
-//! that the server applies after the disconnect). Some runs follow a lost reply with a refusal, to
-//! disturb the recovery too. `with_each_fault` also loses requests and sessions. `env.other_client`
-//! (`theirs`) gets no faults.
+//! For example, the server stores an item, but the reply is lost. The put must not store it again.
+//! It returns `Put::Done` if it can find out what happened, and otherwise `Put::Unknown`. With
+//! `exact`, a queue also writes *receipt* nodes, from which it can read the outcome.
 //!
-//! If a fault makes a call fail, `retry_once` retries it, and `none_if_injected_error` returns
-//! `None`. Both panic on other errors. `wait_for_retries` sleeps for 12 s, which outlasts the
-//! client's back-off.
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run picks another request, and
+//! refuses it, loses its reply or delays it. Some runs follow a lost reply with a refusal, to
+//! disturb the recovery too. `with_each_fault` also loses requests and sessions.
 //!
-//! After a lost reply, a call may be unable to tell whether its write was applied. It then returns
-//! `Put::Unknown` or `Taken::Unknown`. With `exact`, a queue also writes *receipt* nodes, from
-//! which it can read the outcome.
+//! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -24,6 +20,7 @@ impl TestEnv {
     /// child.
     async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
+        // `retry_once` retries a call that the fault has made fail. It panics on other errors.
         let result = self.retry_once(&put).await;
         assert!(result == Put::Done || (result == Put::Unknown && self.has_lost_connection()), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {
@@ -175,9 +172,8 @@ fn priority_and_delay_queues_deliver_the_urgent_or_due_item_once() {
     });
 }
 
-/// Passes one item through a `WorkQueue`, which stores each item in an *entry* node. A take leaves
-/// the entry in place, creates an ephemeral *claim* node for it, and returns a *delivery*.
-/// Acknowledging the delivery deletes the entry.
+/// Passes one item through a `WorkQueue`. A take leaves the item's node in `/a/entries`, and
+/// reserves it with an ephemeral *claim* node. The item stays until it is acknowledged.
 async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue) {
     let new = |client| configure(WorkQueue::new(client, "/a").unwrap());
     let ours = new(&env.client);
@@ -208,7 +204,7 @@ fn a_kazoo_work_queue_keeps_an_item_until_it_is_acknowledged() {
 
 #[test]
 fn receipts_tell_a_worker_the_outcome_after_a_lost_reply() {
-    // These layouts have no unique entry names, so a put depends on its receipt after a lost reply.
+    // These layouts have no unique item names, so a put depends on its receipt after a lost reply.
     for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
         with_each_refusal_or_write_fault(async |env| {
             // `divert_after(5)` would move the item to the dead letters after five deliveries. Here
@@ -249,16 +245,16 @@ fn competing_workers_claim_different_items() {
 
         assert_ne!(one.item().data(), two.item().data());
         assert_eq!(env.children("/a/taken").len(), 2);
-        // The loser does not know which entries are still free. To find one in a single round trip,
-        // it pipelines a transaction for each: check the entry, create its claim, create a marker
-        // node. All use the same marker path, so the worker claims only the first free entry.
+        // The loser does not know which items are still free. To find one in a single round trip,
+        // it pipelines a transaction for each: check the item, create its claim, create a marker
+        // node. All use the same marker path. So once one succeeds, the later ones fail.
         if env.faults().is_empty() {
             assert!(env.has_sent_multi(&[Check, Create2, Create2]));
         }
     });
 }
 
-/// A worker that has a cached child list, and last saw few claims, tries the first entry without
+/// A worker that has a cached child list, and last saw few claims, tries the first item without
 /// listing the claims. The later rounds inject faults into that fast path.
 #[test]
 fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {

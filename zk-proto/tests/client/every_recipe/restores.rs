@@ -1,14 +1,14 @@
 //! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
 //!
 //! A restore fires no watch, and the sessions in the backup may survive it. So recipes must notice
-//! lost nodes and older data by themselves. A restore can also bring back an *orphan*: a released
-//! node of a live session, which no guard owns. The client deletes its orphans after each
-//! reconnect. It recognizes them by a tag in their names or, if a `node_prefix` replaces the tagged
-//! name, by their paths and zxids.
+//! lost nodes and older data by themselves.
 //!
-//! Tests run against an in-memory server in virtual time. A restore affects all its clients, but
-//! `cut_network` affects only `env.client`. `wait_for_retries` waits long enough for background
-//! work to finish. The recipes keep their nodes at or below `/a`.
+//! A restore can also bring a node back. For example, a backup is taken while a client holds a
+//! lock, which it then releases. The restored node would block the lock for as long as the session
+//! lives. The client deletes such *orphans* after each reconnect.
+//!
+//! Tests run against an in-memory server in virtual time. Recipes keep their nodes at or below
+//! `/a`.
 
 use super::{
     PrintOnPanic,
@@ -48,7 +48,7 @@ impl Restore {
     /// `refill` plays an operator who recreates lost data with a new client.
     async fn apply_and_refill(self, env: &TestEnv, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
         let session = env.client.session();
-        let seen = env.zxid();
+        let highest_zxid = env.zxid();
         env.restore(backup);
         if self.is_ensemble {
             env.server().begin_epoch();
@@ -60,7 +60,7 @@ impl Restore {
             env.expire(&env.other_client);
         }
         // A server refuses clients that have seen a higher zxid, so write until it has caught up.
-        while env.zxid() < seen {
+        while env.zxid() < highest_zxid {
             operator.set_data("/", b"").await.unwrap();
         }
         env.let_old_clients_reconnect();
@@ -84,8 +84,8 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // The program's own node must not be deleted as an orphan, although its name contains the
-        // holder's name, and so its tag.
+        // The client recognizes its orphans by a unique tag in their names. This node's name
+        // contains that tag too. But no recipe has created it, so the client must not delete it.
         let own = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
@@ -289,7 +289,8 @@ fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
 fn a_lock_below_a_chroot_is_released_again() {
     with_each_restore("", async |env, restore| {
         let client = env.client.chroot("/root").unwrap();
-        // One orphan is recognized by its tag, and one by its path. Both depend on the chroot.
+        // The client recognizes the first orphan by the tag in its name. `node_prefix` omits the
+        // tag, so the second is recognized by its path and zxid. Both must work below a chroot.
         let locks = [Lock::new(&client, "/").unwrap(), Lock::new(&client, "/a").unwrap().node_prefix("n_").unwrap()];
         let guards = [locks[0].acquire().await.unwrap(), locks[1].acquire().await.unwrap()];
         let backup = env.backup();
