@@ -1,16 +1,17 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
 //! Suppose that a test holds a lock for a simulated day. The client sends tens of thousands of
-//! requests in that time, which take seconds in a debug build. The cluster avoids all three kinds:
+//! requests in that time, which take seconds in a debug build. They are of three kinds:
 //!
 //! * Heartbeats. The client's event loop, the driver, sleeps through them. Afterwards they count as
 //!   sent and answered.
-//! * The `sync` with which a lock holder confirms its session. The cluster suspends it.
+//! * The `sync` with which a lock holder confirms its session.
 //! * *Rechecks*. A server sends no events for a node that the client may not read, so recipes poll
-//!   their watched nodes with `exists`. The cluster suspends that until an ACL denies reads.
+//!   their watched nodes with `exists`.
 //!
-//! The cluster also asks which requests are periodic, so that it injects no faults into them. They
-//! continue until a test ends, so a fault could come too late for the client to recover.
+//! The cluster suspends syncs and rechecks until an ACL denies reads. It also injects no faults
+//! into periodic requests. Those requests continue until a test ends, so a fault could come too
+//! late for the client to recover.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -24,8 +25,8 @@ pub struct Idling(pub(super) Weak<Shared>);
 
 /// The state of a client whose driver sleeps through heartbeats.
 pub(crate) struct SkippedHeartbeats {
-    /// The driver's clock. The sleeping driver does not update the client's time, so each task that
-    /// locks the state does, in [`ClientState::count_skipped_heartbeats`].
+    /// The driver's clock. While the driver sleeps, each task that locks the state uses this to
+    /// update the client's time, in [`ClientState::count_skipped_heartbeats`].
     clock: Arc<dyn Fn() -> Instant + Send + Sync>,
     /// The number of heartbeats that those tasks have counted so far.
     count: u64,

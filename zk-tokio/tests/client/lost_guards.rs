@@ -77,7 +77,7 @@ enum Recipe {
     QueueItem,
 }
 
-/// How the holder notices its loss. Of several guards, it learns of the loss from only one.
+/// How the holder notices its loss. If it has several guards, only one of them tells it.
 #[derive(Clone, Copy, Debug)]
 enum Detection {
     NeverChecks,
@@ -182,8 +182,8 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Mutex, PollsStatus, KeepGuard), Hang),
     // `take` names no item, so it does not count as acquiring the same path.
     (program(QueueItem, PollsStatus, Acquire(Wait)), Hang),
-    // These holders infer the loss from the client's state, a doubt or a timer, so the guard itself
-    // never reports it. The old node stays, and their new acquire waits behind it.
+    // These holders infer the loss from the client's state, `InDoubt` or a timer, so the guard
+    // itself never reports it. The old node stays, and their new acquire waits behind it.
     (program(Mutex, AwaitsClientState, Acquire(Wait)), Hang),
     (program(Mutex, StopsWhenInDoubt, Acquire(Wait)), Hang),
     (program(Mutex, AwaitsInDoubtDeadline, Acquire(Wait)), Hang),

@@ -23,9 +23,9 @@ use crate::{request::Op, session::Sent};
 /// operation is admitted alone.
 const MAX_ADMITTED_BYTES: usize = 2 << 20;
 
-/// One failing write fails its whole transaction, which costs the other callers a round trip. So
-/// this many later batches are sent as single requests. Even if a caller keeps failing, at most
-/// one round trip in five is wasted.
+/// How many batches are sent as single requests after a write has failed. A failing write fails its
+/// whole transaction, which costs the other callers a round trip. With this value, a caller that
+/// keeps failing wastes at most one round trip in five.
 const SINGLE_REQUEST_BATCHES: u32 = 4;
 
 /// Increases with each write.
@@ -191,8 +191,9 @@ impl WriteQueue {
     }
 
     /// Waits until each caller of the latest batch has its result, or has dropped its future.
-    /// The sender uses this to abandon a batch without callers. It also waits briefly between
-    /// batches, so that callers who write again at once join the next one.
+    ///
+    /// The sender uses this to abandon a batch without callers. The sender also waits here briefly
+    /// between batches, so that callers who write again at once join the next one.
     pub(super) fn poll_callers_gone(&mut self, waker: &Waker) -> Poll<()> {
         if !self.latest_batch_has_callers() {
             return Poll::Ready(());

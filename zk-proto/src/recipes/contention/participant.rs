@@ -83,7 +83,7 @@ impl ContenderQueue {
                 Err(error) => return Err(error),
             }
         }
-        // Sequence numbers can be tied, but the order of creation is always the queue's order.
+        // Sort by `czxid`, because sequence numbers repeat once the server's counter is exhausted.
         participants.sort_by_key(|participant| participant.token);
         Ok(participants)
     }

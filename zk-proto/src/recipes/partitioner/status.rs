@@ -1,5 +1,5 @@
-//! The state that the handles of a [`Partitioner`](super::Partitioner)'s member share with its
-//! [background tasks](super::tasks).
+//! The state of one member of a [`Partitioner`](super::Partitioner). Both its handles and its
+//! [background tasks](super::tasks) use it.
 //!
 //! For example, `p0` is assigned to this member. The task that watches the member list adds it to
 //! `ShareState::due`. That wakes the task of `p0`, which acquires the lock and *offers* the

@@ -163,8 +163,8 @@ impl Commit {
                 _ => None,
             };
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
-            // Data that differs from `written` can disprove the write. Equal data cannot prove it,
-            // because another client may have written the same (`Shared`).
+            // Data that differs from `written` can disprove the write. Equal data cannot prove it:
+            // `Content::Shared` says that another client may have written the same.
             match evidence::verdict(*before, written, Content::Shared, after) {
                 Verdict::Unknown => {}
                 verdict => return Ok(verdict),

@@ -1,8 +1,8 @@
 //! Lets the session expire if the client's SASL logins keep failing.
 //!
 //! Suppose that a lock holder reconnects after its Kerberos ticket has expired. Each handshake
-//! renews the session, and the login after it fails. The client cannot delete its lock node, and
-//! the servers never expire it. So after a session timeout of failed logins, the client stops
+//! renews the session, but the login then fails. The client cannot delete its lock node, and the
+//! session never expires. So once logins have failed for a whole session timeout, the client stops
 //! dialling until the servers have expired the session.
 //!
 //! The client does not declare the expiry itself, because it would then start a new session while

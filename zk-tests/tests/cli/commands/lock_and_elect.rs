@@ -1,4 +1,4 @@
-//! `zk lock /a -- COMMAND` runs a command while it holds a lock, and `zk elect` while it leads.
+//! Tests `zk lock` and `zk elect`, which run a command while they hold a lock or leadership.
 //!
 //! Most commands here are shell scripts that print a line and then wait for input. A test reads
 //! that line to know that the lock is held, and closes standard input to end the script.

@@ -5,9 +5,9 @@
 //! `/old` waits for the additions that are pending at that moment. The counts tell when that wait
 //! is over.
 //!
-//! Each addition stores the current `generation`, say 4. A wait advances the generation to 5. All
-//! reads with an older number are now *awaited*, without a loop over them. Later reads store 5, and
-//! do not prolong the wait.
+//! Each addition stores the current `generation`, say 4. `begin_wait` advances the generation to 5.
+//! That marks all reads with an older number as *awaited* in one step. Later reads store 5, and do
+//! not prolong the wait.
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {

@@ -131,7 +131,9 @@ impl Task {
         }
         self.backoff.reset();
         // The session restores the watch, but the server may not accept it. So read anyway.
-        // After an error (`trouble`), only a full read shows that the data is readable again.
+        //
+        // `cached` lets the read skip unchanged data. Omit it after an error (`trouble`), because
+        // only a full read shows that the data is readable again.
         let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
         self.start_read(cached, waiting)
     }

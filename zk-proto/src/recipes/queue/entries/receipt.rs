@@ -68,8 +68,8 @@ impl Receipt {
 
     /// Returns whether the transaction was applied, after its reply was lost.
     ///
-    /// A missing receipt proves nothing while a late copy may arrive, so this then calls `resend`.
-    /// If that fails, `prepare_resend` tries to fix the cause, and returns whether to resend again.
+    /// If the receipt is missing but a late copy may still arrive, calls `resend`. If that fails,
+    /// `prepare_resend` tries to fix the cause, and returns whether to resend again.
     ///
     /// # Errors
     ///
@@ -98,7 +98,7 @@ impl Drop for Receipt {
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // If a late copy may arrive, the delete waits, so that the copy fails.
+                // Keep the receipt as long as a late copy may arrive, so that the copy fails.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 let removal = RemoveWithLateCopy::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);

@@ -135,8 +135,8 @@ impl Store {
             None => WaitLimit::unlimited(),
         };
         match caller_limit.timeout(due_limit.timeout(changed)).await? {
-            // A change and the end of `due_limit` both call for a new listing, which also reports
-            // if the session has ended.
+            // List again, whether the queue has changed or `due_limit` has passed. The listing also
+            // detects the end of the session.
             Some(changed_or_due) => changed_or_due.map(|_| NextStep::Retry),
             None => Ok(NextStep::ReturnNothing),
         }
@@ -145,8 +145,8 @@ impl Store {
 
 /// Returns whether a take continues after it has failed to acquire the consumer lock.
 ///
-/// The lock only saves wake-ups. Consumers must still be able to drain a queue that is at its
-/// quota, and to wait for an item on a read-only server.
+/// The lock only avoids needless wake-ups. Consumers must still be able to drain a queue that is at
+/// its quota, and to wait for an item on a read-only server.
 fn may_skip_lock(error: &Error) -> bool {
     matches!(error, Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))
 }

@@ -1,7 +1,7 @@
 //! A one-shot watcher that also finds the changes for which the server sends no event.
 //!
-//! It rereads the node's `Stat`, which is called a *check*. If a check shows a new `mzxid`, for
-//! example, a data watcher returns `NodeDataChanged` as if the server had sent it. Checks run:
+//! A *check* rereads the node's `Stat`. If it shows a new `mzxid`, for example, a data watcher
+//! returns `NodeDataChanged` as if the server had sent it. Checks run:
 //!
 //! * Periodically, because a server drops the event of a node that the client may not read.
 //! * After a reconnect. The server then reports a change only if its zxid is above the last one

@@ -115,8 +115,8 @@ impl Probe {
         }
     }
 
-    /// Returns the result of a probe whose connection has closed early. A server without a leader
-    /// still answers `srvr`, so for `IsServing` a close rules out that cause.
+    /// Returns the result of a probe whose connection has closed early. For `IsServing`, that rules
+    /// out a missing leader, because a server without a leader still answers `srvr`.
     pub(crate) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
@@ -168,8 +168,8 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
             // A preferred server is available and up to date.
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // The probe does not confirm that all servers are behind. Start counting closed
-            // handshakes anew.
+            // All servers kept closing handshakes, so the session suspected that they are behind.
+            // This probe does not confirm that, so forget those handshakes.
             Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
             Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }

@@ -1,6 +1,7 @@
 //! Diagnoses an outage in which dials got no answer.
 //!
-//! The cause depends on the stage in which they timed out, which their [`Obstacle`] records:
+//! An outage begins with a lost connection (`lost`). Its cause depends on the stage in which the
+//! following dials timed out, which their [`Obstacle`] records:
 //!
 //! * `Unreachable`: the TCP connect. The network is the likely cause.
 //! * `Slow`: any other stage, such as the name lookup. A slow handshake points to a hung server.
@@ -19,7 +20,8 @@ impl Outage<'_> {
         // A hung server seems unreachable too, once its accept queue is full. But its host still
         // acknowledges the bytes on an open connection, which `is_server_silent` records.
         let is_server_hung = self.lost.is_server_silent && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
-        // Without a route, dials fail at once. Both times are then zero, which must count too.
+        // Without a route, dials fail at once. Both times are then zero, but the network is still
+        // the cause.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
         if self.any_failed_with(Obstacle::Unreachable) && is_mostly_unreachable && !is_server_hung {
             let is_certain = self.dials_prove_network_loss() || self.lost_packets_prove_network_loss();
@@ -42,7 +44,8 @@ impl Outage<'_> {
         // long as the unreachable time clearly dominates.
         const MIN_UNREACHABLE_TO_SLOW_RATIO: u32 = 4;
         let is_slow_time_minor = self.slow_time() * MIN_UNREACHABLE_TO_SLOW_RATIO <= self.unreachable_time();
-        // Leave out guesses: if the event loop reports no stages, a name lookup may have hung.
+        // If the event loop does not report the stages of a dial, any timeout counts as
+        // `Unreachable`, although the name lookup may have hung. Leave out such guesses.
         let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
         let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
         let are_all_unreachable = unreachable_servers >= self.lost.server_count;

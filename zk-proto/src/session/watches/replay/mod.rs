@@ -5,10 +5,10 @@
 //! events were delivered. If a node has changed after that, the server fires its one-shot watches
 //! at once, but not its persistent ones.
 //!
-//! Order matters on a *shared* path, which has a persistent or recursive watch and another kind.
-//! Suppose that `/a` has a data watch and a persistent watch. The data watch goes first, to learn
-//! of a missed change. The persistent watch goes last, because a server before 3.9 keeps only the
-//! last watch mode set on a path. Its events then serve both watches.
+//! Suppose that `/a` has a one-shot watch and a persistent watch. The one-shot watch goes first, to
+//! learn of a missed change. The persistent watch goes last, because a server before 3.9 keeps only
+//! the last watch mode set on a path. The session then passes the events of `/a` to both watches. A
+//! path is *shared* if it has a persistent or recursive watch and a watch of another kind.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
 //! * [`retry`] handles a frame that a busy server has throttled (refused), or not answered.

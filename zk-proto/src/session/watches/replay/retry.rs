@@ -6,7 +6,8 @@
 //!
 //! * A reply can show a change before the event for that change arrives.
 //! * Suppose such a request reads and watches `/a`, and the frame also names `/a`. The frame asks
-//!   for all changes since the disconnect, so the new watch can fire for one that the read showed.
+//!   for all changes since the disconnect, so the new watch can fire for a change that the read has
+//!   already shown.
 //!
 //! Persistent watches miss all changes until the resend. So they get another `Resync` event, as at
 //! the reconnect, before any reply can show a missed change. It tells the caller to reread its

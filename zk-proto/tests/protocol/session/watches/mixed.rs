@@ -5,9 +5,9 @@
 //! The session therefore sends the read without its watch flag. When the persistent watch reports a
 //! change, the session fires the one-shot watch itself: the persistent watch *carries* it.
 //!
-//! A recursive watch cannot carry a child watch, because it gets no events for children that the
-//! session may not read. So that child watch is set on the server, which stores child watches apart
-//! from data watches.
+//! A recursive watch gets no events for children that the session may not read, so it cannot carry
+//! a child watch. The session sets both on the server, and fires the child watch as soon as either
+//! reports a created or deleted child.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
@@ -45,7 +45,8 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
     // But a recursive watch cannot carry a child watch, so the `getChildren` was queued with its
-    // watch flag. On the server, it will end the persistent watch's `NodeChildrenChanged` events.
+    // watch flag. The server keeps separate tables for data and child watches. In the child table,
+    // this read will replace the persistent watch, which then gets no `NodeChildrenChanged`.
     //
     // So the session still sends the `addWatch`. The recursive watch reports created and deleted
     // children, from which the session derives the persistent watch's child events.
@@ -200,7 +201,7 @@ fn removing_a_carried_watch_sends_nothing() {
     }
 }
 
-/// Such a server would remove the persistent watch together with the child watch.
+/// A server before 3.9 would remove the persistent watch together with the child watch.
 #[test]
 fn a_server_before_3_9_gets_no_removal_while_a_persistent_watch_is_pending() {
     let mut pair = connected_to(Before3_9);

@@ -14,8 +14,8 @@
 //!    100 entries from starting and dropping a list all the time.
 //!
 //! Servers withhold the events of entries that the client may not read. So a background task also
-//! polls the queue's `cversion`, and drops the list if it shows more changes than there were
-//! events.
+//! polls the queue's `cversion`. If that shows more changes than there were events, the task drops
+//! the list.
 
 use core::{pin::pin, time::Duration};
 use std::sync::{Arc, Weak};
@@ -38,8 +38,8 @@ use crate::{
     },
 };
 
-/// How often the background task checks whether the list is still used. This is longer than the
-/// time between two takes of a busy consumer, but an idle consumer soon stops receiving events.
+/// How often the background task checks whether the list is still used. Long enough for a busy
+/// consumer to take again, and short enough that an idle one soon stops receiving events.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Store {
