@@ -1,7 +1,8 @@
 //! Builds the errors that explain why a client has no connection.
 //!
 //! A `ConnectFailure` lists each server's last error, such as "connection refused", and the likely
-//! cause. The *driver* is the task that does the client's IO, so no connection works without it.
+//! cause. Connecting also fails if the *driver*, the task that does the client's IO, is not
+//! running.
 
 use core::{
     task::{Context, Poll},
@@ -56,8 +57,8 @@ impl Client {
         is_connecting.then(|| self.connect_failure(self.metrics().disconnected))
     }
 
-    /// Collects each server's last error, and the session's diagnosis of why it has had no
-    /// connection for `waited`. The diagnosis `is_certain` if all other causes are ruled out.
+    /// Collects each server's last error, and the likely cause. `waited` is how long the client has
+    /// had no connection. `is_certain` means that all other causes are ruled out.
     pub(super) fn connect_failure(&self, waited: Duration) -> ConnectFailure {
         let state = self.session_ref.shared.lock();
         let last_error =

@@ -88,8 +88,9 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         env.sleep_ms(300_000).await;
         assert!(matches!(bad.current().trouble, Some(Error::LostRepeatedly { .. })));
         assert_eq!(harmless.current().data().unwrap(), "large");
-        // The first error takes six disconnects. Unlike in a tree cache, each retry then causes
-        // only one more. The back-off grows from 1 s to 64 s, so at most 14 retries fit into 300 s.
+        // The first error takes six disconnects. A node cache keeps its count of lost reads between
+        // retries, so each retry causes only one more. The back-off grows from 1 s to 64 s, so at
+        // most 14 retries fit into 300 s.
         assert!(env.faults().len() <= 20, "{} connections in 300 s", env.faults().len());
 
         env.clear_fault_filter();

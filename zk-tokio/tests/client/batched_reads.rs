@@ -132,8 +132,7 @@ async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     let results = read_concurrently(&client, &vec![paths[0].clone(); 100]).await;
 
     assert_eq!(sizes(&results), vec![Ok(700_000); 100]);
-    // Identical reads in a batch share one result. So the largest reply has 700 kB instead of 70
-    // MB, and causes no disconnect.
+    // Identical reads in a batch share one result, so the largest reply has 700 kB, not 70 MB.
     assert!(server.peaks().reply_bytes < 701_000);
     assert_eq!(client.metrics().links_lost, 0);
 }
@@ -173,8 +172,8 @@ async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
 
     let small = plain.with_small_nodes(4);
     // A walk that needs no data can batch its reads only by fetching the data anyway: `multiRead`
-    // allows `getData`, but neither `exists` nor `getChildren2`. If nodes may exceed 4 KiB, that
-    // costs more than it saves. So with this client, such a walk does not batch.
+    // allows `getData`, but neither `exists` nor `getChildren2`. If nodes may exceed 4 KiB, the
+    // unwanted data costs more than batching saves. So with `larger`, such a walk does not batch.
     let larger = plain.with_small_nodes(5_000);
     // The root's data and child list are read singly. The rest takes five batches: one for the
     // parents' data, one for their child lists, and three for the 300 leaves.

@@ -31,8 +31,10 @@ impl<T: Clone> Decoded<T> {
     /// Returns the values of a view.
     ///
     /// `decode` gets a child's name, its node, and the previous value for that name. If it returns
-    /// `None`, the child is left out. When the changes are unknown, it is called for every child,
-    /// and may return the previous value for an unchanged one.
+    /// `None`, the child is left out.
+    ///
+    /// If the cache cannot tell which children have changed, `decode` is called for all of them.
+    /// For an unchanged child, it may return the previous value.
     pub(crate) fn values(
         &self,
         cache: &ChildrenCache,

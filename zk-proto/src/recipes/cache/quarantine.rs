@@ -46,8 +46,8 @@ impl Quarantine {
         read.is_some_and(|read| read.read_kind == pending.read_kind && client.driver_time() < read.until)
     }
 
-    /// Suspends a read that has caused disconnects. Forgets it once it succeeds, or its node is
-    /// deleted.
+    /// Suspends a read that has caused disconnects. Forgets the read when it succeeds, or when its
+    /// node is deleted.
     pub(super) fn handle_answer(&mut self, client: &Client, pending: &PendingRead, answer: &Answer) {
         let PendingRead { path, read_kind, .. } = pending;
         if let Answer::Refused(error @ Error::LostRepeatedly { .. }) = answer {

@@ -3,7 +3,8 @@
 //!
 //! A separate node stores the latest epoch and the [fencing token](Term::fencing_token) of its
 //! term, as text: `7 4294967301`. The next leader writes 8 and its own token. If the reply is lost,
-//! it reads the node again. If it finds its own token, it returns 8 instead of writing 9.
+//! the leader reads the node again. Its own token there shows that the write was applied, so it
+//! does not increment the epoch twice.
 
 use super::{Candidate, Term};
 use crate::{

@@ -29,7 +29,7 @@ pub(super) enum Ports {
 }
 
 impl Ports {
-    /// Infers the ports from the first of these that exists:
+    /// Infers the ports from the best available evidence, in this order:
     ///
     /// 1. A seed with a member's host and port.
     /// 2. `earlier`, the result for the previous configuration.

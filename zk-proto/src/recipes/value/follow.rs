@@ -50,8 +50,10 @@ impl<T> Observable<Published<T>> {
     }
 
     /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
-    /// or `ReplyTooLarge`, which waiting is unlikely to fix. An error from before this call may be
-    /// outdated, so `retry_trigger` first gives the cache time to retry.
+    /// or `ReplyTooLarge`, which waiting is unlikely to fix.
+    ///
+    /// An error from before this call may be outdated. `retry_trigger` gives the cache time to
+    /// retry before such an error is returned.
     pub(in crate::recipes) async fn ready(
         &self,
         client: &Client,

@@ -50,7 +50,7 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
-        // A watch whose removal was throttled has left `on_server`, but may still be set.
+        // `on_server` omits a watch whose removal was throttled, but the server may still have it.
         let mut unused = record.on_server.union(record.removal_throttled);
         unused.remove_all(used);
         if unused.is_empty() {
@@ -96,7 +96,7 @@ impl<W: Clone> Registry<W> {
     /// the first, its *carrier*.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // The watch was set before its carrier, and this server turned out to keep both.
+            // A newer server has kept the persistent watch, so it needs no carrier after all.
             WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
             WatchKind::Persistent => ListSet::of(List::Recursive),
             // A recursive watch gets no child events. Data events reach both kinds.

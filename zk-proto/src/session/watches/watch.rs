@@ -65,16 +65,18 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this is a one-shot watch whose unanswered read has no watch flag. A
-    /// confirmed watch does not count, because `setWatches` can set it without a carrier.
+    /// Returns whether this one-shot watch would get no event without a carrier.
+    ///
+    /// That is so while its read, which has no watch flag, is unanswered. After the reply, the
+    /// session can set the watch with `setWatches` instead.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind that the request asks for, or after the reply the watch's own kind.
+    /// Returns the kind of watch that the unanswered request sets. After the reply, returns `kind`.
     ///
-    /// The carrier of a persistent watch is always recursive. The request asks for that kind again,
-    /// so as not to replace the carrier (ZOOKEEPER-4466).
+    /// The two differ if a persistent watch is added to a path with a recursive one. Before 3.9, it
+    /// would replace that watch (ZOOKEEPER-4466), so it is requested as recursive too.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

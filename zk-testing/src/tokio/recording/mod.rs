@@ -159,7 +159,8 @@ impl Recording {
         fault_point_limit: usize,
         prints_panics: bool,
     ) -> Arc<Self> {
-        // A planned outage may begin at a first connect, which must then be a fault point.
+        // A planned outage may begin at a first connect. That must then be a fault point, even
+        // without `explores_outages`.
         let plans_outage = plan.injections.iter().any(|injection| injection.fault == Fault::Outage);
         Arc::new(Self {
             records_first_connects: explores_outages || plans_outage,
@@ -243,7 +244,7 @@ impl Recording {
         self.log().process_names.push(name.to_owned());
     }
 
-    /// Returns a process that has started no client, so that no fault can reach it.
+    /// Returns a process that has started no client. No fault can reach such a process.
     pub(super) fn clientless_process(&self) -> Option<String> {
         let log = self.log();
         let has_client = |name: &String| log.clients.iter().any(|client| client.process.as_ref() == Some(name));

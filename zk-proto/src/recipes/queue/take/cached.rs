@@ -70,7 +70,8 @@ impl Store {
                 }
                 Err(error) => return Err(error),
             }
-            // After one read, the list has all entries that were put before the take began.
+            // Events precede replies. So after one read, the list has all entries that were put
+            // before the take began.
             checks_overtaking = false;
         }
     }

@@ -3,9 +3,9 @@
 //! A write that is too large for the server, for example, breaks the connection each time. But a
 //! write can also be lost through no fault of its own, and that must not use up its attempts.
 //!
-//! Only the session can tell the two apart. So each resend passes the count to the session. If the
-//! resend is lost too, the error gives the session's verdict: `Error::LostRepeatedly` means that
-//! the write may be the cause, and `Error::Lost` that nothing points to it.
+//! Only the session can tell the two apart, and it does so only for a resend. If the write may have
+//! caused the disconnect, the resend fails with `Error::LostRepeatedly`, and otherwise with
+//! `Error::Lost`. Each resend passes the count so far to the session.
 
 use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
@@ -47,7 +47,8 @@ impl DisconnectCount {
     /// Classifies the error of an attempt, and updates the count.
     pub(crate) fn count_error(&self, error: &Error) -> AttemptError {
         match error {
-            // The session judges only resends, so count the first loss whatever its cause.
+            // A first attempt gets `Lost` even if it was the cause, so the first loss always
+            // counts. A later `Lost` leaves the count unchanged.
             Error::Lost => {
                 self.0.fetch_max(1, Relaxed);
                 AttemptError::Lost

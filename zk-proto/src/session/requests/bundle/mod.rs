@@ -119,8 +119,8 @@ impl<T> SendQueue<T> {
             // `kept_frame` returns chunks. A read has only one.
             None => first.kept_frame().first()?.clone(),
         };
-        // `mark_reads_sent` does not move the entries out itself, because copying an entry right
-        // after changing it stalls the processor.
+        // Move the entries in a separate pass, for speed: copying an entry right after changing it
+        // stalls the processor.
         self.entries.drain(..reads).for_each(on_sent);
         let bytes = frame.len();
         transmit.push(frame);

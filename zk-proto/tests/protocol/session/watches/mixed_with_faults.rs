@@ -202,8 +202,9 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
-    // A recursive watch cannot carry a child watch, because it misses unreadable children. But when
-    // it does report a deleted child, the session fires the child watch too.
+    // The child watch is not carried: a recursive watch misses unreadable children. But the server
+    // may lose a child watch briefly while it sets a recursive one. So the session also fires the
+    // child watch when the recursive watch reports a deleted child.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
@@ -267,8 +268,8 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
             assert!(pair.take_request().record::<GetChildrenRequest>().watch, "a recursive watch cannot carry it");
         }
         // The recursive addWatch fails with the connection. So the persistent watch can carry the
-        // child watch after all. And "second" can be sent in its own mode, since there is no
-        // recursive watch for it to replace.
+        // child watch after all. The watch "second" is requested as persistent. Beside a recursive
+        // watch, it would be requested as recursive, so as not to replace that one.
         pair.disconnect();
         pair.watch(&persistent("/a"), '2', "second");
 

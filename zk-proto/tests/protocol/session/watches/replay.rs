@@ -327,9 +327,9 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
 #[test]
 fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
     let mut pair = with_one_small_frame_per_transmit();
-    // Only the data watch on this path fits into the first frame. The session notes that it must
-    // skip the data watch when it continues. The test then removes both watches, so the replay
-    // continues at `/next`. It must not skip the data watch of that path.
+    // The first frame has room only for the data watch of `/needs-two-frames`. So the replay plans
+    // to resume at that path, and to skip its data watch. The test then removes the path's watches,
+    // and the replay resumes at `/next` instead. There it must skip nothing.
     let removed = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),

@@ -178,8 +178,8 @@ struct ClientRecords {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// By process, the zxid from which it was restoring watches when its connection broke. Events
-    /// since that zxid may still be missing, so its next `setWatches` may use it again.
+    /// The zxid in a process's `setWatches`, if its connection broke while it was restoring
+    /// watches. Some events may still be missing, so the next `setWatches` may use the same zxid.
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,

@@ -4,7 +4,8 @@
 //! client's own, and contain a UUID. `Simple` is that of ZooKeeper's own recipe, `Kazoo` that of
 //! the Python client, and the others are Curator's.
 //!
-//! In `entry-005-0000000007`, 7 is the sequence number, and the priority 5 is `Label::Rank(5)`.
+//! In `entry-005-0000000007`, the sequence number is 7, and the priority is `Label::Rank(5)`. In
+//! the `Delay` format, the rank is a time in milliseconds, written in hex.
 //!
 //! Native and Curator priorities must sort as text. So they have a sign digit (0 if negative,
 //! otherwise 1) and eight hex digits in two's complement: -1 is `0FFFFFFFF`, and 5 is `100000005`.
