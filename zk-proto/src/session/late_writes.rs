@@ -1,4 +1,4 @@
-//! Detects when a write can still be applied (can *land*) although its connection (*link*) is lost.
+//! Detects when a write can still *land* (be applied) after the loss of its link to the server.
 //!
 //! The leader refuses writes from a server that no longer owns the session. So after a `sync` on
 //! the next link, a lost write normally has either been applied, or never will be. The exception:
@@ -18,7 +18,8 @@ use core::time::Duration;
 use super::{Session, error::DisconnectReason, link::phase::Phase};
 use crate::Instant;
 
-/// The minimum time for which the background clean-up assumes that a lost write can land.
+/// How long the background clean-up of lost writes assumes that a stall can last. A large
+/// `late_write_wait` extends this time.
 ///
 /// A leader drops a follower that stalls for `syncLimit` ticks, but servers do not report that
 /// setting. This is four times its usual value.

@@ -118,8 +118,8 @@ fn initial_state(
     // A *lapse* means that no reply has confirmed the session for so long that it may have expired.
     // This looks for one as of the driver's last run.
     let may_have_expired = own.client().is_confirmation_too_old();
-    // Time has passed since that run, so look again with the runtime's clock. Guards report a lapse
-    // that is recorded here as a loss.
+    // Time has passed since that run, so look again with the runtime's clock. If this finds a
+    // lapse, the client's guards count as lost.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     let is_disconnected = validity.connection.is_none();
@@ -145,8 +145,8 @@ fn initial_state(
         is_abandoned: false,
         loss_reported: LossReported::default(),
         deleter: None,
-        // False even if `status` is `InDoubt`. The task must set this flag, because it also wakes
-        // the client's waiting acquires. They then warn if this guard blocks them.
+        // False even if `status` is `InDoubt`. The task sets the flag later. At that point it also
+        // wakes the client's waiting acquires, so that they can warn if this guard blocks them.
         has_ever_been_in_doubt: false,
         has_warned_of_blocking: false,
         work: WorkState::default(),

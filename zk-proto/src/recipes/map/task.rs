@@ -36,7 +36,7 @@ impl<T> Status for Published<T> {
 }
 
 /// Decodes changed nodes and publishes new views, until the last `SharedMap` clone is dropped or
-/// the client ends. The task must not outlive the map, because its cache keeps the session open.
+/// the client ends. The task must not outlive the map, because `cache` keeps the session open.
 pub(super) async fn run<C: ValueCodec>(
     client: Background,
     cache: TreeCache,

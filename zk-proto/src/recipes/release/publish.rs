@@ -1,9 +1,9 @@
 //! Publishes a new *release*, a version of a [`ConfigReleases`](super::ConfigReleases)
 //! configuration.
 //!
-//! The client creates a node with a child for each setting, and writes that node's name to the
-//! *pointer* node by compare-and-set. Ten small settings take one transaction in all. A thousand
-//! take several, which a [`Draft`] sends.
+//! The client creates a node with a child for each setting. It makes that release current by
+//! writing its name to the *pointer* node, with a compare-and-set. For ten small settings, one
+//! transaction does both. A thousand are first written in several transactions, as a [`Draft`].
 //!
 //! If another publisher sets the pointer first, the next attempt reuses the draft's nodes. A server
 //! keeps its last 500 transactions in memory, so rewriting them each time would fill its heap.

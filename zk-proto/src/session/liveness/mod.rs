@@ -80,7 +80,7 @@ pub(super) struct Liveness {
     connect_time: u64,
     /// Whether the client holds any guard.
     pub(super) has_guards: bool,
-    /// Turns the periodic `sync` off.
+    /// Turns off the periodic `sync`, which checks that the server still reaches its leader.
     #[cfg(feature = "test-hooks")]
     pub(super) skips_syncs: bool,
 }
@@ -144,8 +144,8 @@ impl Liveness {
     /// Returns whether a successful reply can skip `handle_reply`, because the session is already
     /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
     ///
-    /// In `Throttled`, the server has refused a `sync`, and its replies confirm nothing. A
-    /// successful `sync` or write ends that state, so `handle_reply` must see every reply.
+    /// Under `ProofRule::Throttled`, replies confirm nothing until a `sync` or a write succeeds.
+    /// `handle_reply` must then see every reply, to notice that success.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)

@@ -159,8 +159,8 @@ impl<W: Clone> Registry<W> {
         self.slots.get(id).map(|watch| watch.kind)
     }
 
-    /// Removes a watch whose request failed or was never sent. Returns a `Removal` to send if the
-    /// server has a watch on that path that no caller needs any more.
+    /// Removes a watch whose request failed or was never sent. Returns a `removeWatches` request if
+    /// the server has a watch on that path that no caller needs any more.
     pub(super) fn cancel(&mut self, id: WatchId) -> Option<Removal> {
         let path = self.slots.get(id)?.path;
         self.remove(id, path);
@@ -249,7 +249,7 @@ impl<W: Clone> Registry<W> {
         self.derived_event_path = None;
     }
 
-    /// Returns one watch of the path for each combination of `kind`, `stage` and `carried` in use.
+    /// Returns a path's watches. Of several with the same kind and state, returns only one.
     fn distinct_watches(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }

@@ -113,8 +113,8 @@ impl<W> Slots<W> {
         self.heads(chain).map(|(_, head)| head)
     }
 
-    /// Calls `notify` with each confirmed watch of the groups that `receives` selects, oldest
-    /// first, and removes the one-shot ones.
+    /// Calls `notify` with each watch that `receives` selects, oldest first, and removes the
+    /// one-shot ones. Skips watches that the server has not confirmed.
     pub(super) fn fire(
         &mut self,
         chain: &mut Chain,
@@ -155,8 +155,8 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Updates which confirmed watches are `carried`: they get their events through a persistent
-    /// watch on the same path. A kind for which `is_carried` returns `None` stays as it is.
+    /// Sets the `carried` flag of a path's confirmed watches, unless `is_carried` returns `None`. A
+    /// watch is *carried* if it gets its events through a persistent watch on the same path.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
         let is_outdated = |head: &Watch<W>| {
             head.stage == Stage::Confirmed && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)

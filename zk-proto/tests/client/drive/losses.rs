@@ -177,8 +177,8 @@ fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
     }
 }
 
-/// Servers close connections during an election too. To tell the two apart, the client asks for the
-/// server's state on an extra connection, a *probe*. A server would answer that it has no leader,
+/// Servers close connections during an election too. So the client asks for the server's state on
+/// an extra connection, a *probe*. A server in an election would answer that it has no leader,
 /// while the load balancer says nothing.
 #[test]
 fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {

@@ -4,9 +4,10 @@
 //! It returns `Put::Done` if it can find out what happened, and otherwise `Put::Unknown`. With
 //! `exact`, a queue also writes *receipt* nodes, from which it can read the outcome.
 //!
-//! `with_each_refusal_or_write_fault` reruns a test many times. Each run picks another request, and
-//! refuses it, loses its reply or delays it. Some runs follow a lost reply with a refusal, to
-//! disturb the recovery too. `with_each_fault` also loses requests and sessions.
+//! `with_each_refusal_or_write_fault` reruns a test many times, with a fault at a different request
+//! each time: an error reply, a lost reply, or a write that is applied after the disconnect. Some
+//! runs follow a lost reply with an error reply, to disturb the recovery too. `with_each_fault`
+//! also loses requests and sessions.
 //!
 //! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
 
@@ -20,7 +21,7 @@ impl TestEnv {
     /// child.
     async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
-        // `retry_once` retries a call that the fault has made fail. It panics on other errors.
+        // `retry_once` retries after an injected error, and panics on any other.
         let result = self.retry_once(&put).await;
         assert!(result == Put::Done || (result == Put::Unknown && self.has_lost_connection()), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {

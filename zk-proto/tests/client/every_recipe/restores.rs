@@ -84,8 +84,8 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // The client recognizes its orphans by a unique tag in their names. This node's name
-        // contains that tag too. But no recipe has created it, so the client must not delete it.
+        // The client recognizes its orphans by a unique tag in their names. The name of `own` has
+        // the holder's tag. But no recipe has created `own`, so the client must not delete it.
         let own = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;

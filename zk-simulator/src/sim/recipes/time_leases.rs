@@ -238,8 +238,8 @@ impl Worker<Holders> {
             self.forget_assumed_lease(path);
         }
         let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
-        // Whatever the result, the old expiry no longer counts: even a failed call may have changed
-        // it. `check_no_other_holder` also expects our own lease to be removed.
+        // Forget the old expiry, because even a failed call may have changed it. This also keeps
+        // `check_no_other_holder` from mistaking our old lease for another process's.
         let was_ours = self.forget_assumed_lease(path);
         match leased {
             Some(Leased::Obtained { until }) => {

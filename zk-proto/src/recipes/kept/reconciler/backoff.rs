@@ -31,8 +31,9 @@ impl Reconciler {
 
     /// Enters `phase`, which holds the timer of a delay.
     pub(super) fn back_off(&mut self, phase: Phase) {
-        // `generation` counts the caller's data changes, and `retry_requests` its calls of `retry`.
-        // A new call can end the delay early. Earlier calls must not, so mark them as handled.
+        // The caller can end any delay with `retry`, and the delay after a server error with
+        // `set_data` too. `retry_requests` and `generation` count those calls. Calls from before
+        // the delay must not end it, so mark them as handled.
         let status = self.status.get();
         self.handled_generation = status.generation;
         self.handled_retry_requests = status.retry_requests;

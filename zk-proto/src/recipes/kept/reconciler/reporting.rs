@@ -20,7 +20,7 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
-    /// Publishes `state`. A present node is reported with `is_current: false`.
+    /// Publishes `state`, without claiming that the node has the caller's latest data.
     pub(super) fn publish(&self, state: KeptState) {
         self.status.update(|status| status.publish(state, None));
     }

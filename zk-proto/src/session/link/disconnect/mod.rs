@@ -36,9 +36,9 @@ impl<T, W: Clone> Session<T, W> {
         self.reset_backoff_if_stable(&cause);
         self.record_silence(&cause);
         self.record_link_end(&cause);
-        // With `localSessionsEnabled`, only server A may know the session, so B reports it as
-        // expired. The client then dials A once more. If that dial has just failed, the client
-        // accepts the expiry.
+        // A local session (`localSessionsEnabled`) exists on only one server. So if another server
+        // reports an expiry, the client dials its last server once more. If that dial has just
+        // failed, the client accepts the expiry.
         let is_expiry_final = self.has_return_to_last_server_failed(&cause);
         self.update_last_server(&cause);
 
@@ -56,8 +56,8 @@ impl<T, W: Clone> Session<T, W> {
             return self.end(End::Expired);
         }
 
-        // A server closes handshakes if it has no quorum, or an older zxid than the session. After
-        // a series of them, a probe finds out which.
+        // A server closes the handshake if it has no quorum, or an older zxid than the session. If
+        // that keeps happening, the client asks why on an extra connection, a *probe*.
         if closed_during_handshake {
             self.record_closed_handshake(server);
         } else {
@@ -167,8 +167,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
-        // If a `setWatches` has not succeeded on this link, the next link must ask for the changes
-        // since the same zxid. Starting at a newer `last_zxid` would skip events.
+        // Suppose that a `setWatches` asked for the changes since zxid 5, and has not succeeded.
+        // The next link must ask since 5 again, even if `last_zxid` is now 9, or events are lost.
         let unrestored_since = self.unrestored_since(&ready);
         if let Some(registry) = self.watches.existing() {
             registry.link_lost(unrestored_since);

@@ -1,10 +1,12 @@
-//! Checks for the recipes that keep a node in existence across sessions: `KeptNode`, group
-//! membership and service registration. Each submodule simulates one of them.
+//! Checks the recipes that keep a node in existence across sessions: `KeptNode`, group membership
+//! and service registration. Each submodule simulates one of them.
 //!
 //! Such a node must exist until its owner releases it. For example, a client must not delete its
-//! node after a reconnect and create it again, because others would see it disappear. So tasks
-//! announce their deletions to the [`DeletionLedger`], which checks each committed deletion. That
-//! includes *operators*, the tasks that delete other clients' nodes on purpose.
+//! node after a reconnect and create it again, because others would see it disappear.
+//!
+//! The [`DeletionLedger`] checks that each committed deletion has a reason. Owners tell it when
+//! they release a node. *Operators*, tasks that delete other clients' nodes on purpose, announce
+//! their deletions too.
 
 mod groups;
 mod nodes;

@@ -1,4 +1,4 @@
-//! Finds out what the transaction that finishes an item has done, after its reply was lost.
+//! Finds out whether a work queue's item was finished, after the transaction's reply was lost.
 //!
 //! The transaction deletes both the item and the worker's *claim*, the ephemeral node that reserves
 //! the item. So reading the two usually tells:

@@ -4,7 +4,7 @@
 //! ephemeral node of the same name, its *claim*, such as `taken/x`. To acknowledge the item, the
 //! worker deletes both. So a session that deletes `entries/x` must own `taken/x`.
 //!
-//! Also, no item may be lost, or put twice unless its producer has allowed that.
+//! Also, no item may be lost. An item may be put twice only if its producer has allowed that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub(super) struct ItemRecord {
 
 #[derive(Default)]
 pub(super) struct History {
-    /// The items by their data.
+    /// What the clients have reported about each item, by the item's data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// The path and `czxid` of each entry that was acknowledged successfully.
     pub(super) acked: BTreeSet<(String, Zxid)>,
@@ -106,6 +106,7 @@ impl History {
         if !has_known_item {
             return Ok(());
         }
+        // `deed` looks up a committed transaction.
         let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
