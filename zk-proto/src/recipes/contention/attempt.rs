@@ -41,7 +41,8 @@ impl ContenderQueue {
         let prefix = self.new_node_prefix(session);
 
         // Of this client's concurrent `try_acquire` calls, only the first can get an exclusive
-        // lock. While it holds `pending_try`, the others return without creating a node.
+        // lock. While the first call's `pending_try` exists, the others return without creating a
+        // node.
         let pending_try = if when_busy == WhenBusy::Return && self.is_exclusive(&prefix) {
             let max_holders = 1;
             let Some(pending) = PendingTry::begin(&self.client, session, &self.path, max_holders) else {

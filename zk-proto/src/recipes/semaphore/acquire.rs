@@ -9,7 +9,8 @@
 //! again if step 3 finds too many.
 //!
 //! The caller keeps the lock while it waits, so only one waiter watches the leases. That also
-//! prevents a deadlock: with a maximum of 4, two callers that each want 3 cannot each get 2.
+//! prevents a deadlock: with a maximum of 4, two callers that want 3 leases each could otherwise
+//! take 2 each, and wait for each other.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
 //! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
@@ -97,7 +98,8 @@ impl Semaphore {
         // kazoo stores the maximum in the semaphore's node, and all clients must agree with it.
         self.check_stored_maximum().await?;
         // A maximum that is stored in a node can change. A call for 5 leases under a maximum of 3
-        // waits for that without the lock, because it would block calls for fewer leases.
+        // waits for such a change first. If it waited with the lock, it would block calls for fewer
+        // leases.
         if when_busy == WhenBusy::Wait && count > 1 && self.wait_if_maximum_too_low(session, count).await? {
             return Ok(Attempt::MaximumChanged);
         }
@@ -128,8 +130,9 @@ impl Semaphore {
         Ok(outcome)
     }
 
-    /// Returns the limit for `try_without_lock`, or `None` if the try needs the internal lock. It
-    /// always does in kazoo's layout, where no sequence numbers show which nodes are older.
+    /// Returns the limit for `try_without_lock`, or `None` if the try needs the internal lock.
+    /// Skipping the lock requires a fixed maximum and Curator's layout, whose sequence numbers show
+    /// which nodes are older.
     fn limit_for_lock_free_try(&self, count: usize) -> Option<HolderLimit> {
         match self.max {
             Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),

@@ -21,6 +21,7 @@ fn add_confirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
 fn fire(registry: &mut Registry<()>, kind: WatchedEventKind) -> usize {
     let mut count = 0;
     let zxid = None;
+    // A live event, not one that `setWatches` triggers for a past change.
     let may_be_catch_up = false;
     registry.fire(kind, &Text::from("/a"), zxid, may_be_catch_up, |(), _| count += 1);
     count

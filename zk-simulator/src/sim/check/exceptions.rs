@@ -1,4 +1,4 @@
-//! Tells the errors that injected faults cause from those that reveal a bug.
+//! Decides whether an error comes from an injected fault, or reveals a bug.
 //!
 //! The simulator makes servers refuse requests, through throttling, a quota or an ACL change. A
 //! recipe may pass such an error on, but must not invent one. For example, a lock on `/a` may fail

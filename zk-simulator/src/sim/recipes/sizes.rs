@@ -3,7 +3,8 @@
 //!
 //! A client that combines requests must stay within the servers'
 //! [budget](crate::sim::Config::budget): 17 MiB for one reply, and about 1 MiB for one transaction.
-//! The simulator checks that. This workload checks the contents and the order of calls.
+//! The simulator checks that. This workload checks the data that reads return, and the order in
+//! which calls take effect.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 

@@ -22,7 +22,7 @@
 //! # Resyncs and staleness
 //!
 //! A *resync* checks every node against the server. After a disconnect, for example, the cache
-//! reports itself as stale until a resync has finished. That takes two calls:
+//! reports itself as stale until a resync has finished. The engine arranges that with two methods:
 //!
 //! `mark_view_stale` tells callers that their view of the nodes may be out of date. The mark is
 //! cleared once the mirror has the replies that it needs. This is enough after a throttled read.

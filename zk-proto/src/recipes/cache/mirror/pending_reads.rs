@@ -8,8 +8,8 @@
 //! (a *resync*), and is stale until those reads are answered.
 //!
 //! The removal of a node can wait too. If `/new` replaces `/old`, callers must not see a cache with
-//! neither. So `/old` stays until the *additions* are answered: the pending reads that may add a
-//! node, such as that of `/new`.
+//! neither. A read that may add a node, such as that of `/new`, is an *addition*. `/old` stays
+//! until the additions that are already pending are answered.
 
 use std::{fmt, sync::Arc};
 

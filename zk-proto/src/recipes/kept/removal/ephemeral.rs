@@ -17,7 +17,8 @@ use crate::{
 
 pub(super) struct NodeToRemove {
     context: StepContext,
-    /// Whether `context.path` is the full path, or lacks a sequence number whose reply was lost.
+    /// Whether `context.path` is the full path, or only a prefix because the reply to a sequential
+    /// create was lost.
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
@@ -53,7 +54,7 @@ impl Removable for NodeToRemove {
         if let Some((path, _)) = self.context.find_sequential().await? {
             self.context.delete(&path, Version::Any).await?;
         }
-        // No node is kept any more, so the sweep spares none.
+        // `except` would protect the node that is still in use, but there is none now.
         self.context.sweep_late_creates(Naming::Sequential { except: None });
         Ok(())
     }

@@ -7,8 +7,8 @@
 //! and a session timeout of 10 s, a new client allows 2.5 s per attempt in the first round. The
 //! next rounds allow 5, 2.5 and 10 s, and then this cycle repeats.
 //!
-//! That is `ordinary_attempt_timeout`. A client with a session to resume usually allows less, so
-//! that it can try every server in the session's [`TimeLeft`].
+//! `ordinary_attempt_timeout` computes these limits. A client with a session to resume usually
+//! allows less, so that it can try every server in the session's [`TimeLeft`].
 
 use core::time::Duration;
 
@@ -33,8 +33,8 @@ impl<T, W: Clone> Session<T, W> {
             return self.ordinary_attempt_timeout(rounds);
         }
         let Some(identity) = &self.identity else {
-            // There is no session to resume. If one has expired, the last handshake reported that.
-            // The next may be just as slow, so allow it 50 % more time.
+            // There is no session to resume. But an earlier handshake, such as one that reported an
+            // expiry, shows how long connecting takes. Allow 50 % more than that.
             let last_connect_duration = self.liveness.connect_time();
             let minimum = (last_connect_duration * 3 / 2).min(self.timeout());
             return self.ordinary_attempt_timeout(rounds).max(minimum);
@@ -48,7 +48,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the time limit after this many rounds, regardless of when the session expires.
     fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
         // Only a silent server gets more time. One that refused the last attempt may be restarting.
-        // It can miss an attempt when all its clients return, so retrying is better than waiting.
+        // When all its clients reconnect at once, it may leave an attempt unanswered. A new attempt
+        // then helps more than a longer wait.
         let rounds = if self.rotation.is_current_silent() { rounds } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
     }
@@ -93,7 +94,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Called between two rounds. Skips to a long round if all servers are silent and the session
-    /// has just run out of time. They may only be slow: until now, attempts were kept short.
+    /// has just run out of time. The servers may just be too slow for the short attempts so far.
     pub(super) fn allow_for_slow_servers(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
@@ -103,7 +104,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Makes the next attempt a long one. That requires a long round in which the first server is
-    /// favoured. Both are computed from `dials`, so this advances that counter.
+    /// favoured. The round and the favoured server are computed from `dials`, so this advances that
+    /// counter.
     ///
     /// With three servers, the first is favoured in rounds 0 to 3, 12 to 15, and so on. So round 5
     /// skips to 13, which allows twice the time of round 12.

@@ -3,9 +3,9 @@
 //! The session timeout is 30 s here. A ping is then due 7.5 s after the last request, and the
 //! session disconnects after 20 s of silence.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch. A
-//! *link* is one connection.
+//! Through a [`Pair`], each test plays both the application and the server. `take_events` reports
+//! `a: Ok` for the success of the request tagged `a`. Watch events begin with the tag of their
+//! watch. A *link* is one connection.
 //!
 //! `advance` runs the session's timers. `advance_clock_only` does not, as in a paused process.
 //!

@@ -89,8 +89,8 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
 fn one_large_reply_does_not_lower_the_minimum() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1);
-    // The minimum falls once replies average 32 KiB. That moving average starts at zero, and each
-    // reply replaces 1/32 of it. So this reply raises it to only about 3 kB.
+    // The minimum falls once the moving average of the reply size reaches 32 KiB. The average
+    // starts at zero, and a new reply has a weight of 1/32. So 100 kB raise it to only about 3 kB.
     complete_round_trip(&mut pair, NANOSECOND, &vec![0; 100_000]);
 
     queue_reads(&mut pair, 100);

@@ -5,8 +5,8 @@
 //! so the recipe must find out whether the write was applied, or report an unknown outcome.
 //!
 //! Here, processes add to numbers, take ids, append to a log and make transfers between accounts.
-//! No update may be lost, and no id taken twice. For additions, log changes and transfers that a
-//! process makes one at a time, its [`Audit`] also compares each outcome with the committed writes.
+//! No update may be lost, and no id taken twice. An [`Audit`] also compares each reported outcome
+//! with the committed writes, except for ids and for the concurrent additions of one process.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -421,7 +421,7 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 
 /// Returns whether a policy can give up after a lost reply: it has a deadline, or never retries.
 ///
-/// `attempts(2)` cannot, because only version conflicts use up attempts.
+/// Returns false for `attempts(2)`, because conflicts use up attempts, but lost replies do not.
 fn may_give_up(retry: RetryPolicy) -> bool {
     let failures = 1;
     let elapsed = Duration::MAX;

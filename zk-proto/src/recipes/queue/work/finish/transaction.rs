@@ -81,7 +81,7 @@ impl ClaimedItem<'_> {
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
         // With `counts_claims`, each claim increments the entry's version. The delete then fails if
-        // another worker has claimed the entry since, or if the entry is new and unclaimed.
+        // another worker has claimed the entry since, or if a new, unclaimed entry has its name.
         let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
@@ -119,8 +119,9 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced_multi` normally checks that the claim's path exists. After a loss, that path may
-        // be another worker's claim, so it uses a check that always fails.
+        // `fenced_multi` normally checks that the claim's path exists. Once the claim is lost, that
+        // path may be another worker's claim, so `fenced_multi` then uses a check that always
+        // fails.
         let fenced = claim.fenced_multi();
         // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
         let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
