@@ -1,7 +1,7 @@
 //! Splits the bytes from the server into frames, and dispatches each by the connection's phase.
 //!
 //! A large reply may take long to arrive, but a server that sends one byte a second must still time
-//! out. So an incomplete frame has its own timeout, which restarts only when another *part* of the
+//! out. So an incomplete frame has its own timeout, which restarts whenever another *part* of the
 //! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
@@ -61,8 +61,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records in `contact` when the server last sent bytes, and when the current frame last made
-    /// progress. Discards the bytes of a reply that is being skipped.
+    /// Restarts the timeout for a silent server, and that of the current frame if another part has
+    /// arrived. Discards the bytes of a reply that is being skipped.
     #[inline(always)]
     fn handle_arrived_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;

@@ -121,9 +121,9 @@ impl OwnMembers {
         all
     }
 
-    /// Starts the task that creates `node`, and records the membership. Returns `None` if a
-    /// membership already has this name. Both would share a session, so each would mistake the one
-    /// node for its own.
+    /// Starts the task that creates `node`, and records the membership. Returns `None` if the name
+    /// is taken. Two memberships with one name would both treat the same node as their own, because
+    /// they share a session.
     fn add(&self, id: &str, name: &ProvisionalName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
@@ -132,7 +132,7 @@ impl OwnMembers {
         if is_taken {
             return None;
         }
-        // The name can still change until the client has a session. `named` makes the path follow.
+        // The name is final only once the client has a session. `named` then updates the path.
         let kept = node.named(name).keep();
         all.push(OwnMember { id: id.to_string(), name: name.clone(), observer: kept.observer() });
         Some(kept)

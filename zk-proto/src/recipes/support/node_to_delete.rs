@@ -35,7 +35,8 @@ pub(crate) enum NodeToDelete {
     /// so the client searches for the node. For example, that of a cancelled acquire.
     ByUniquePrefix { parent: String, prefix: String },
     /// As `ByUniquePrefix`, but other callers of this client use the same `prefix`, such as
-    /// `lock-`. They reserve their nodes, so any unreserved match of this session may be deleted.
+    /// `lock-`. They reserve their nodes. So a node with this prefix may be deleted if this session
+    /// owns it and no caller has reserved it.
     ByCommonPrefix { parent: String, prefix: String },
     /// Recognized by the zxid that created it, because a later node may have the same path. Even a
     /// sequential name can return: if the parent is deleted and created again, its numbers restart.
@@ -47,7 +48,7 @@ pub(crate) enum NodeToDelete {
         late_writes: LateWriteTracker,
     },
     /// Recognized by its data, `token`, which no other client writes. Other clients use `path` too.
-    /// For example, a worker's lock on a queue item, while its create has not been answered.
+    /// For example, a worker's claim of a queue item, while its create has not been answered.
     ByToken { path: String, token: String },
 }
 

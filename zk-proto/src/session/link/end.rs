@@ -58,8 +58,8 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // `count_if_abandoned` counts the writes that fail after a call of `close`. Leave out
-        // internal requests, and writes that a recipe will retry.
+        // The statistics count a write as *abandoned* if it fails after a call of `close`. Internal
+        // requests do not count, nor do writes that a recipe will retry.
         let is_given_up = !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_));
         if is_given_up {
             self.count_if_abandoned(entry.op);
@@ -68,6 +68,7 @@ impl<T, W: Clone> Session<T, W> {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
+        // If the request had a deadline, that can now be pruned.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);

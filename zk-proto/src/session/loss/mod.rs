@@ -39,7 +39,8 @@ enum FactKind {
     ClockJumped(Duration),
     /// An established connection was lost, after the server had been `silent` for so long.
     Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
-    /// `times` dials failed in the same way. `took` is the duration of the last one.
+    /// `times` dials failed in the same way. `took` is the duration of the last one, and
+    /// `total_time` that of all.
     DialsFailed {
         server: Server,
         stage: Option<Stage>,
@@ -72,7 +73,7 @@ pub(super) struct LostLink {
     pub(super) at: Instant,
     /// When the client last heard from the server.
     pub(super) last_heard: Instant,
-    /// When a server last heard from the client: the send time of the latest confirmed message.
+    /// When the client sent the latest message that a server is known to have received.
     pub(super) last_confirmed: Instant,
     /// The session timeout.
     pub(super) timeout: Duration,

@@ -1,9 +1,10 @@
 //! Checks that each [kind of recipe](Recipe) recovers from a fault at any of its requests.
 //!
 //! Each kind has its *scripts*: async functions that use the recipe. For example, one script
-//! acquires a lock and releases it. `with_each_fault` reruns it many times. Each run refuses
-//! another request of `env.client`, or loses the request, its reply or the session. The fault does
-//! not recur, so one retry must succeed. In the end, the client must have left no ephemeral node.
+//! acquires a lock and releases it. `with_each_fault` reruns it many times, and picks a request of
+//! `env.client` for each run. The server refuses that request, or the request, its reply or the
+//! session is lost. The fault does not recur, so one retry must succeed. In the end, the client
+//! must have left no ephemeral node.
 //!
 //! Separate runs apply each write *late*: a server stalls with the write, the client reconnects and
 //! carries on, and only then does the write take effect.
@@ -17,8 +18,8 @@ use crate::prelude::*;
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // The test case for leaving a double barrier fakes the other member with a plain `ensure_path`.
-    // Applied late, that could bring back the deleted node through no fault of the recipe.
+    // In this test case, a plain `ensure_path` creates the other member's node. If that write were
+    // applied late, it could bring the node back after its deletion, which no recipe can prevent.
     let supports_late_writes = name != "leaving_a_double_barrier";
     if supports_late_writes {
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);

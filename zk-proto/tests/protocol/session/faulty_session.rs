@@ -190,8 +190,8 @@ impl FaultySession {
         }
     }
 
-    /// Closes the connection or the session, if a fault that does so begins exactly now. This is
-    /// left out for a fault that begins in the middle of a stall or suspension.
+    /// Closes the connection or the session for the faults that begin exactly now. The model skips
+    /// stalls and suspensions, so this never runs for a fault that begins during one.
     fn start_due_faults(&mut self) {
         for period in self.periods.clone() {
             if period.from != self.wall_time {

@@ -46,9 +46,8 @@ pub(super) enum Input {
     /// The recursive watch can be tried again. The engine had given it up for a while, because it
     /// reported too many irrelevant events ([`FallbackReason::IrrelevantEvents`]).
     RetryRecursiveWatch,
-    /// The mirror must now remove the deleted nodes that it still shows. It keeps them while it
-    /// reads new nodes that may replace them, but only for
-    /// [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
+    /// While the engine reads new nodes, the mirror still shows the deleted ones that they may
+    /// replace. [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT) has passed, so it must remove them now.
     RemovalTimeout,
     /// The periodic `exists` that looks for missed events has completed.
     NodeChecked(CheckResult),

@@ -1,7 +1,7 @@
 //! What wakes the background task of a `KeptNode`.
 //!
-//! A request to stop, a change of the session's state, and the timer for a blocked path always do.
-//! The other events depend on the task's [`Phase`]:
+//! The task always wakes when the caller stops it, when the session's state changes, and when
+//! another client's node has blocked the path for too long. Other events depend on its [`Phase`]:
 //!
 //! | phase | waits for |
 //! |---|---|
@@ -26,6 +26,7 @@ pub(super) enum Event {
     CallerRequest,
     /// The session's state has changed. `None` if the client is closing.
     State(Option<State>),
+    /// The requests of `Phase::Stepping`, such as a create of the node, have completed.
     StepDone(Outcome),
     NodeChanged(Result<(), WatchEnd>),
     /// It is time to *touch* the node, which renews its TTL.
@@ -45,6 +46,7 @@ impl Reconciler {
             if let Some(reason) = status.ending {
                 return Some(Event::Stop(reason));
             }
+            // `generation` increases whenever the caller sets different data.
             let has_new_data = wants_data && status.generation != handled_generation;
             let has_retry_request = wants_retries && status.retry_requests != handled_retries;
             (has_new_data || has_retry_request).then_some(Event::CallerRequest)

@@ -11,7 +11,7 @@ use crate::{
 const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Sends a probe if one is due, in the back-off after a round (one dial of each server).
+    /// Sends a probe if one is due. It is sent between *rounds*, each of which dials every server.
     pub(in crate::session) fn probe_server_status(&mut self) {
         let is_due = self.status_probes < MAX_STATUS_PROBES || self.is_status_recheck_due();
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
@@ -25,11 +25,11 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns whether to ask again despite `MAX_STATUS_PROBES`: after 4, 8, 16, … rounds.
     ///
     /// The answer can change. A server that had no leader may come back *behind*, with an older
-    /// zxid than the session's, and still close each handshake. If all servers close handshakes, no
-    /// recheck is needed, because `record_closed_handshake` probes them.
+    /// zxid than the session's, and so keep closing connections.
     fn is_status_recheck_due(&self) -> bool {
         // This is `rotation.len()`, but never zero.
         let servers = self.round_len();
+        // If all servers close their handshakes, `record_closed_handshake` already probes them.
         let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
         let rounds = self.dials / servers;
         // No server can be behind a session that has seen no transaction.

@@ -55,8 +55,9 @@ impl TimeLeft {
         if is_silent { part / divisor(silent_servers) } else { part.max(MIN_ATTEMPT.of(self.timeout)) }
     }
 
-    /// The only server gets one long attempt, in case it is slow. That attempt ends early enough
-    /// for three short retries, which also allows for clock differences.
+    /// The only server gets one long attempt, in case it is slow. That attempt leaves time for
+    /// three short retries. This margin also covers a difference between the clocks of client and
+    /// server.
     fn share_of_only_server(&self, slow_network_minimum: Duration) -> Duration {
         let short_attempt = MIN_ATTEMPT.of(self.timeout).max(slow_network_minimum);
         // A session taken over from another process may expire much sooner than `self.left` says.

@@ -4,7 +4,8 @@
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
 //! are listed here too, with the closing parenthesis that ends the number.
 //!
-//! An `Obstacle` is a kind of failure. It is *proven* if the text fits no other kind.
+//! Each message yields an `Obstacle`, such as `Refused`. That is *proven* unless the failure could
+//! also have another cause.
 
 use super::{Classified, Culprit, Obstacle, closed_by_peer, proven};
 use crate::Stage;

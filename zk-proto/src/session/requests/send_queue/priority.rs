@@ -27,7 +27,7 @@ impl<T> SendQueue<T> {
         if is_already_first || last.has_timeout {
             return;
         }
-        // A new read is always `Buffered`. Only requests with a large payload are not.
+        // A new request is in the queue's shared buffer, unless it has a large payload.
         let Frame::Buffered { len } = last.frame else { return };
         let start = self.buffer.len() - len;
         // If the read overtook a `removeWatches` or `addWatch` for its path, that request would
@@ -41,7 +41,7 @@ impl<T> SendQueue<T> {
         self.buffer.truncate(start);
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // Without a promised size, it is not batched into a `multiRead` with the backlog.
+        // A read with a promised reply size could be batched into a `multiRead` with the backlog.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
     }

@@ -58,8 +58,8 @@ impl Script for NodeCaches {
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_empty_nodes(&["/above"]).await;
-            // Edit only `NODES` themselves, zero levels below them. Child names are still needed,
-            // because one kind of edit recreates a node together with a child.
+            // With depth 0, each edit picks one of `NODES`. Child names are still needed, because
+            // one kind of edit recreates a node together with a child.
             let child_names = ["x", "y"];
             let child_depth = 0;
             edit_randomly(task, &NODES, &child_names, child_depth).await;

@@ -149,7 +149,7 @@ impl Tap {
     /// advice in failure reports. `silence` is how long the client has received nothing.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
-            // The delay counts from the last received bytes, so `silence` has already passed.
+            // The delay counts from the last received bytes, so part of it has already passed.
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
             // The crashed process's ephemeral nodes stay until its session expires.
             Fault::Crashed => (timeout + tick, Duration::ZERO),

@@ -198,10 +198,11 @@ impl Worker<PlainScript> {
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
-            // Retries a put whose outcome is unknown.
+            // `put_again` retries a put whose outcome is unknown.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.put_again());
         }
         if self.once_in(3) {
+            // The put waits or fails while the queue has two items.
             let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
         }
@@ -300,11 +301,11 @@ impl Worker<PlainScript> {
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
         }
         if !is_ordered {
-            // Takes any of the first three items.
+            // `among(3)` allows any of the first three items.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.among(3));
         }
         if self.once_in(6) {
-            // Makes consumers wait at a lock.
+            // `in_turn` makes consumers wait at a lock.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
         }
         let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
