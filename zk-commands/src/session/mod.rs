@@ -39,8 +39,8 @@ pub(crate) fn run(options: &Options, work: impl FnOnce(&mut Session) -> Result<(
     run_with(options, OnExpiry::default(), work)
 }
 
-/// Runs a command in a session. `on_expiry` applies only if the command opens its own session: that
-/// of the shell keeps its policy.
+/// Runs a command in a session. `on_expiry` applies only if the command opens its own session. The
+/// shell's session keeps its policy.
 pub(crate) fn run_with(
     options: &Options,
     on_expiry: OnExpiry,

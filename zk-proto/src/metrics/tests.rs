@@ -50,7 +50,7 @@ fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
     assert_eq!(hundred.longest(), 60_000 * MS);
 }
 
-/// A `CompactHistogram` is for rare events, so it saves memory with 32-bit counts.
+/// A `CompactHistogram` is for rare events. Its counts grow slowly, so 32 bits are enough.
 #[test]
 fn a_slow_histogram_counts_like_a_full_size_one() {
     let mut small = CompactHistogram::default();

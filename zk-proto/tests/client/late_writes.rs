@@ -9,8 +9,8 @@
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`, whose
 //! session timeout is 10 s. Counted from the lost write, a stall goes like this:
 //!
-//! * At 0 s, the connection breaks. The client reconnects to the stalled server, which holds
-//!   back that handshake too.
+//! * At 0 s, the connection breaks. The client sends a new handshake to the stalled server, which
+//!   holds that back too.
 //! * At 2 s, the client abandons the handshake, and resumes its session on a new connection.
 //! * At 10 s, [`with_late_write`] ends the stall. The old handshake moves the session back to the
 //!   stalled server, so the leader accepts the write from there.
@@ -95,7 +95,7 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
-    // * A server stalls with the delete, and the name can be reused. The release waits for all of
+    // * A stalled server holds the delete, and the name can be reused. The release waits for all of
     //   `late_write_wait`.
     // * The delete is just lost. No server has stalled, so the release does not wait.
     // * The name is unique, so a late delete cannot hit another holder's node. The release waits
@@ -395,7 +395,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         for (index, (op, call)) in calls.into_iter().enumerate() {
             // Keep the previous call's stall from affecting this one.
             env.sleep_ms(60_000).await;
-            // The client sees the usual stall, but the server has applied the write before it.
+            // The server applies the write, and then stalls before it replies.
             env.disconnect_at_next(op, Lost::ReplyOfStalledServer);
 
             let took = timed(&env, async { call.await.unwrap() }).await;
@@ -450,7 +450,8 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     // The first join creates `/g/me`, and the server stalls before it replies. The join is
     // cancelled, so the client deletes the node after the reconnect. Because of the stall, it also
-    // keeps looking for a late create. It must not mistake the next `/g/me` for one.
+    // keeps looking for a late create. That cleanup must spare the `/g/me` that the client creates
+    // next, with `create` or a second `join`.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();

@@ -14,7 +14,7 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
 use crate::prelude::*;
 
-/// The calls in a burst. Below [`long_path`], their receipts' paths would total 1.3 MB.
+/// The calls in a burst. For a queue at [`long_path`], their receipts' paths total 1.3 MB.
 const BURST: usize = 4_000;
 
 /// The limit for all ephemeral paths together: about ZooKeeper's default `jute.maxbuffer`.

@@ -3,8 +3,8 @@
 //! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
 //! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
 //!
-//! If `mv` notices that another client has changed the source, it stops deleting. The help text
-//! below says which changes it can notice too late. There, a "list" is an ACL.
+//! If `mv` notices that another client has changed the source, it stops deleting. But a change just
+//! before the delete can be lost, as the help text below explains. That text calls an ACL a "list".
 
 use clap::Args;
 use serde_json::json;

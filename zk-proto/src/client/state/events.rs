@@ -21,8 +21,8 @@ impl ClientState {
     }
 
     fn distribute_pending(&mut self, wakes: &mut DeferredWakes) {
-        // `close_if_drained` closes the session if the client is closing and has no background task
-        // left. That queues more events, hence the loop.
+        // A closing client first waits for its background tasks. When that wait is over,
+        // `close_if_drained` closes the session. That queues more events, hence the loop.
         while self.distribute_once(wakes) {
             // The send queue may have room again. Callers that wait for it are served in order.
             self.wait_queue.wake_first(wakes);
@@ -102,8 +102,9 @@ impl ClientState {
 
     /// Counts connections, so that recipes can detect a reconnect.
     ///
-    /// Also starts a search for *orphans*: ephemeral nodes that recipes have deleted, but that
-    /// servers restored from a backup have again. The ledger records where to look for them.
+    /// Also starts a search for *orphans*. For example, a lock deletes its ephemeral node, and then
+    /// the servers are restored from a backup that still has it. `ledger` records where recipes
+    /// have created such nodes.
     #[cfg(feature = "recipes")]
     fn update_recipe_state(&mut self, state: &State, wakes: &mut DeferredWakes) {
         if matches!(state, State::Connected { .. }) {

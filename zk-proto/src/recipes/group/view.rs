@@ -29,7 +29,8 @@ pub struct Members {
     own: Arc<OwnMembers>,
     /// The members on the server, kept so that a new view decodes only the nodes that have changed.
     decoded: Arc<Decoded<Arc<Member>>>,
-    /// The newest result of `server_view`, from which the next one derives its `by_id` index.
+    /// The newest result of `server_view`. The next call updates its `by_id` index instead of
+    /// building a new one.
     latest: Arc<Mutex<Option<GroupView>>>,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Suppose that a client raises `/count` from 5 to 6 and loses the reply. Reading 6 proves nothing,
 //! because another client may have written it. So with `Effect::ExactlyOnce`, the same transaction
-//! creates a *marker*: the empty ephemeral node `/count-ops/<unique name>`.
+//! creates a *marker*: the empty ephemeral node `/count-ops/<unique name>`. The client looks for
+//! that node instead.
 
 use crate::{
     SessionId,
@@ -37,11 +38,11 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
     Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
 }
 
-/// Keeps a transaction whose reply was lost from being applied later, by a stalled server. It
-/// creates the marker first, so that the transaction's own create would fail with `NodeExists`.
+/// Blocks an unanswered transaction that a stalled server may still apply. This function creates
+/// the marker itself, so that the transaction would fail with `NodeExists`.
 ///
-/// If the marker already exists, its data shows what created it: this function writes `void`, and
-/// the transaction leaves it empty.
+/// If the marker already exists, its data shows what created it: this function writes the text
+/// "void", and the transaction leaves it empty.
 ///
 /// # Errors
 ///

@@ -23,7 +23,8 @@ fn at(seconds: u32) -> Instant {
 /// The lost connection. `reason` is `Silence` for a timeout, or `Hangup` for a transport failure
 /// without an error text. The client has reconnected since.
 ///
-/// TCP's counters (`delivery`) are unknown. Only they can set `is_server_silent`.
+/// TCP's counters (`delivery`) are unknown. `is_server_silent` is false even after a timeout,
+/// because it requires proof that the server's host has acknowledged all bytes.
 fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     LostLink {
         link: LinkId(1),
@@ -234,9 +235,9 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
 
 #[test]
 fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections() {
-    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client must
-    // still be disconnected: after a reconnect, it blames an error only if every server has failed
-    // a dial, because any other server may have been reachable all along.
+    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client is
+    // still disconnected. After a reconnect it would not blame the lookup, because "a" has failed
+    // no dial and may have been reachable all along.
     let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
     let cause = |failed_lookups| {
         let kind = quick_failures("c", Stage::Lookup, failed_lookups);

@@ -1,5 +1,5 @@
 //! Passes watch events and replies to the [`Registry`], the session's own list of watches, and
-//! sends the requests that it asks for.
+//! sends the requests that keep the server's watches in line with that list.
 //!
 //! For example, a caller drops its watch on `/a` while the `getData` is in flight. The server still
 //! sets the watch, so after the reply the session sends `removeWatches`.
@@ -38,10 +38,10 @@ impl<T, W: Clone> Session<T, W> {
         };
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // An event normally uses up the server's one-shot watch, and the registry records that. The
-        // exception is a *catch-up* event, with which `setWatches` reports a past change. It has no
-        // zxid, and precedes the reply. The `setWatches` after a reconnect needs no such care,
-        // because a new connection starts without watches.
+        // An event normally uses up the server's one-shot watch, and the registry records that. But
+        // `setWatches` reports a past change with a *catch-up* event, which leaves existing watches
+        // in place. That event has no zxid, and precedes the reply. The `setWatches` after a
+        // reconnect can be ignored here, because a new connection has no existing watches.
         let may_be_catch_up =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -91,8 +91,7 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// Before 3.9, a recursive watch replaces a persistent one, whose child events then stop. A
     /// [child tracker](super::child_tracking) supplies them with a one-shot child watch. The
-    /// `cversion` from the `exists` shows whether it has missed a change while that watch was not
-    /// set.
+    /// `cversion` from the `exists` shows whether children changed while that watch was not set.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {

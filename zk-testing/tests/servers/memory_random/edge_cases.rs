@@ -256,9 +256,9 @@ fn compare_malformed_requests(servers: &mut ServerPair) {
     for op in [10, 23, 108, 1000, i32::MIN, i32::MAX].map(OpCode::from).into_iter().chain([CreateSession, Check]) {
         send(op, &[]);
     }
-    // Sends malformed bodies for the ordinary operations. It leaves out those that open,
-    // authenticate or close a session, and `check`, which was sent above. It also leaves out
-    // `deleteContainer`, which the in-memory server deliberately refuses.
+    // Send malformed bodies for the ordinary operations. Skip those that open, authenticate or
+    // close a session. Also skip `check`, which was sent above, and `deleteContainer`, which the
+    // in-memory server deliberately refuses.
     let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
     for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
         for body in MALFORMED_BODIES {

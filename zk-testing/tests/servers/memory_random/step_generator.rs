@@ -494,7 +494,7 @@ fn without_null(list: Option<Vec<Option<Text>>>) -> Option<Vec<Option<Text>>> {
     list.map(|list| list.into_iter().map(|path| path.or(substitute_for_null())).collect())
 }
 
-/// Requests are normally pipelined. Returns whether this one must be the only one in flight.
+/// Returns whether this request must be the only one in flight. All others are pipelined.
 fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, client: usize) -> bool {
     use OpCode::*;
     let options = servers.memory.options();

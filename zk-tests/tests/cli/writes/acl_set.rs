@@ -1,9 +1,9 @@
 //! The checks of `zk acl set` before it writes, and how it handles a lost connection.
 //!
-//! The command warns of three risks:
+//! The command warns if the change has one of three risks:
 //!
-//! * It opens a protected node, as by adding `world:anyone:r` where only bob could read.
-//! * It changes the whole tree, with `-R /`.
+//! * It *opens* a protected node: all clients gain a permission, as with `world:anyone:r`.
+//! * It covers the whole tree, with `-R /`.
 //! * It locks the caller out, by removing the `ADMIN` permission (`a`) needed to undo the change.
 //!
 //! `ok` asserts that a command succeeds without a warning, and returns its output.

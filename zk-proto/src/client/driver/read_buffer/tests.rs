@@ -56,8 +56,8 @@ fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
     let mut sizer = ReadBufferSizer::default();
     let mut input = BytesMut::new();
     read(&mut sizer, &mut input, CONNECT_RESPONSE_BYTES);
-    // The driver calls `shrink_if_quiet` whenever its timer fires. That judges the traffic since
-    // the previous call, so the test needs two calls.
+    // The driver calls `shrink_if_quiet` whenever its timer fires. It acts if only heartbeats have
+    // arrived since its previous call, so the test calls it twice.
     for _ in 0..2 {
         sizer.shrink_if_quiet(&mut input);
         read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);

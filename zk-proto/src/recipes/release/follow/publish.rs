@@ -101,7 +101,7 @@ impl<T> ViewChange<T> {
             // Nothing new is known, so a `ready` that has failed must not succeed now.
             Self::Keep | Self::PointerChanged => false,
         };
-        // Before its first read, the cache shows no pointer even if the node exists.
+        // A pointer that has not been read yet also results in `Clear`, which must not count.
         is_result && pointer.is_initialized()
     }
 

@@ -59,7 +59,7 @@ pub(in crate::session) struct ConnectAttempt {
     pub(crate) since: Instant,
     /// When the link must be ready.
     pub(crate) deadline: Instant,
-    /// The stage that the byte stream is in, if the driver reports it.
+    /// How far dialling has got (name lookup, TCP connect or TLS), if the driver reports it.
     pub(crate) stage: Option<Stage>,
     /// The number of addresses of the server's name, if the driver reports it.
     pub(crate) addresses: usize,
@@ -89,7 +89,8 @@ pub(in crate::session) struct Accepted {
 
 impl Accepted {
     /// Returns which replies prove that the session is alive. `is_resumable` means that the quorum
-    /// knows the session. The quorum can then expire it without a read-only server noticing.
+    /// knows the session, and so can expire it. A read-only server would not notice that, so its
+    /// replies prove nothing about such a session.
     pub(super) fn proof_rule(&self, is_resumable: bool) -> ProofRule {
         match self {
             Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
@@ -157,8 +158,8 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open. A
-    /// round of dials has at least this many attempts.
+    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open. The
+    /// session dials at least this many times before it concludes that all servers have failed.
     pub(super) fn address_count(&self) -> usize {
         match self {
             // TLS is the only stage of dialling that follows the TCP connect.

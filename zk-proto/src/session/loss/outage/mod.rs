@@ -4,7 +4,8 @@
 //! cause. If every server refuses, they are all down ([`quick_failures`]). If no TCP connect gets
 //! an answer, the network is lost ([`timeouts`]).
 //!
-//! An [`Obstacle`] is the way in which a dial failed. It is *proven* if it involves no guess.
+//! An [`Obstacle`] is the way in which a dial failed. It is *proven* if the evidence fits no other
+//! obstacle.
 
 mod quick_failures;
 mod timeouts;
@@ -38,8 +39,8 @@ impl<'a> Outage<'a> {
     /// Describes the outage up to `until`. An outage is over when the client reconnects, or when
     /// the session ends, in which case `end` is set.
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
-        // A dial explains no outage if the server has answered it (`UnknownSession`), or the client
-        // has abandoned it (`Left`).
+        // Ignore dials that the server has answered (`UnknownSession`) or the client has abandoned
+        // (`Left`). They cannot explain the outage.
         let is_failure = |dials: &FailedDials<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
             lost,

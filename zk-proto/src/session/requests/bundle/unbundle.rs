@@ -38,8 +38,9 @@ impl<T, W: Clone> Session<T, W> {
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         let remaining_count = usize::from(first.requests_in_frame) - 1;
-        // A server may not support `multiRead`, so its first bundle is a trial. The gate holds back
-        // later requests until the reply, so the reads of a trial can always be resent.
+        // A server may not support `multiRead`, so the first bundle sent to it is a *trial*. `gate`
+        // keeps later requests in the send queue until the reply arrives. So the reads of a trial
+        // can always be resent.
         let is_trial = ready.gate.is_trial(&first);
         let is_last_in_flight = ready.in_flight.len() == remaining_count;
         if refuses_unknown_op(header) {
@@ -72,7 +73,7 @@ impl<T, W: Clone> Session<T, W> {
                     self.requeue_singly(first, remaining_count);
                     return Ok(());
                 }
-                // It is too late to resend, so each read gets the error below.
+                // It is too late to resend, so `complete_bundled_reads` fails each read.
             }
         }
         self.complete_bundled_reads(first, header, zxid_before, reply)

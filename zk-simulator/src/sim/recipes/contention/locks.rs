@@ -148,7 +148,8 @@ impl Worker<Locks> {
         self.call_and_count(&[lock], "released", guard.release()).await;
     }
 
-    /// Writes under the lock while operators interfere, and then releases it.
+    /// Writes under the lock, and then releases it. Sometimes it plays an operator instead of
+    /// writing, and revokes the lock or deletes its node.
     async fn hold(&self, guard: LockGuard, lock: &str, guarded: &str) {
         let path = guard.path();
         let token = guard.fencing_token();
@@ -161,9 +162,9 @@ impl Worker<Locks> {
                 break;
             }
             match self.below(12) {
-                // An operator deletes the holder's node. Not with a fixed prefix: a later node
-                // might get the same name, and the guard's transaction would mistake it for its
-                // own.
+                // An operator deletes the holder's node. `FIXED_PREFIX_LOCK` is exempt: the next
+                // holder's node might get the same name. This guard's transactions would then
+                // succeed again.
                 0 if !path.starts_with(FIXED_PREFIX_LOCK) => _ = self.client.delete(path).await,
                 1 => self.revoke_own_lock(&guard).await,
                 _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),

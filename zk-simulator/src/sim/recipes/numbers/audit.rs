@@ -58,7 +58,8 @@ impl Audit {
         let node = self.nodes.entry(path).or_default();
         task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
-        // With two commits, of which one may be a late write, this call has made one or two.
+        // Suppose that there are two commits, and one may be an earlier call's late write. Then the
+        // reported outcome must fit either one commit or two.
         let min_own_commits = commits - node.max_late_writes(&kinds);
         let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
         task.ensure(is_consistent, "outcome", || {
