@@ -174,8 +174,8 @@ fn new_stat(result: &OpResult) -> Option<Stat> {
     }
 }
 
-/// Handles the error of a write that was not applied. Waits for the next session or a throttling
-/// back-off if a retry can then succeed.
+/// Handles the error of a write that was not applied. Waits for a new session if the old one has
+/// ended, and backs off if the write was throttled.
 pub(in crate::recipes) async fn wait_if_transient<T>(
     retries: &RetryLoop<'_>,
     error: Error,

@@ -14,7 +14,8 @@
 //! A recursive watch cannot carry a child watch, because it omits children that the session may not
 //! read. It may also have replaced the path's persistent watch, which then cannot carry one either.
 //!
-//! One-shot watches are carried on every version. The client recognizes 3.9 only by its events.
+//! The client carries one-shot watches even on 3.9. It sets a persistent watch beside a recursive
+//! one only if it knows that the server keeps both. An event with a zxid (since 3.9) shows that.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -34,8 +35,8 @@ pub(in crate::session) enum WireMode {
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
     ///
-    /// The lookup is valid only for this registry, so call this on `Watches::get_or_create()`.
-    /// `Deref` may return a placeholder registry.
+    /// The lookup is valid only for the registry that made it. So call this on the result of
+    /// `Watches::get_or_create()`, not on the empty placeholder that `Watches` has before that.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };

@@ -4,8 +4,8 @@
 //! For example, the server applies an update, but the reply is lost. The client may report
 //! `Applied` or `Unknown`, but never `NotApplied`.
 //!
-//! `with_each_refusal_or_write_fault` reruns a test many times. Each run injects one of these
-//! faults at another request of `env.client`:
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run picks a request of
+//! `env.client`, and injects one of these faults there:
 //!
 //! * The server refuses the request. If that makes the call fail, `retry_once` retries it.
 //! * The server applies a write, but the reply is lost.
@@ -140,7 +140,7 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
             // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
             env.wait_for_retries().await;
             let set = env.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
-            // `can_determine_outcome` is true if the run has had no fault but a lost reply.
+            // `can_determine_outcome` is true without faults, and after a single lost reply.
             assert!(set.applied().is_some() || !env.can_determine_outcome());
             let set = env.retry_once(async || map.compare_and_set(&map.current(), "a", &text).await).await;
             assert!(set.applied().is_some() || !env.can_determine_outcome());

@@ -273,7 +273,7 @@ fn dash_s_with_an_address_selects_servers() {
     let (_one, zk) = in_memory();
     let (other, elsewhere) = in_memory();
     elsewhere.ok("create /b there");
-    // In zkCli, `-s` asks for the stat. Followed by an address, it keeps its meaning in `zk`.
+    // In zkCli, `-s` asks for the stat. If an address follows, `zk` takes it as the server.
     let script = format!("get -s {0} /b\nset -s {0} /b 1\nls -s {0}\n", other.connect_string());
     assert_eq!(zk.run_with_stdin("shell", script).ok(), "there\nb\nzookeeper\n");
 }

@@ -57,7 +57,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
         let plain = zk.run("export /t");
-        // The `set` commands have raised a data version, which the export notes it cannot keep.
+        // The `set` commands have raised a data version. The export warns that it is not preserved.
         zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
 
         assert!(!plain.stdout_text().contains("counter"));

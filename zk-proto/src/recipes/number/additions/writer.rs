@@ -94,7 +94,7 @@ impl Drop for Writer {
 /// The additions that one update writes.
 #[derive(Default)]
 struct Batch {
-    /// Ids count up in order of arrival. The additions with a lower id belong to the batch.
+    /// The batch contains all additions with an id below this one. Ids count up in arrival order.
     end_id: u64,
     /// The result of each addition, if the latest attempt is applied.
     results: BTreeMap<u64, Result<Counted, NumberError>>,

@@ -143,8 +143,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let prepare_resend = |error| self.prepare_resend(error, receipts_path);
-        // If the receipt is missing but a stalled server may still deliver
-        // the transaction, this resends it, so that the late copy fails.
+        // Look for the receipt. If it is missing and a stalled server may still deliver the
+        // transaction, resend the transaction, so that the late copy fails.
         let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a

@@ -95,12 +95,13 @@ where
             outcome => return Ok(outcome),
         }
 
-        // No copy was applied so far, but `Retry` promises that none ever will be. A reversible
-        // write may still succeed: a late `create /a` does if `/a` is deleted in the meantime.
+        // No copy was applied so far, but `Retry` promises that none ever will be. Even after a
+        // conflict, a reversible write may succeed later. For example, `/a` exists now, but is
+        // deleted before a late `create /a` arrives.
         if resend_effect == ResendEffect::Reversible && can_stalled_server_deliver(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
-        // After a conflict, the conditions no longer hold, so the lost copy fails too.
+        // Otherwise a conflict is final: the lost copy has the same conditions, so it fails too.
         if undecided == Undecided::ResendConflicted || !may_arrive_after_check(client, session, tracker) {
             return Ok(WriteAttempt::Retry);
         }
@@ -108,7 +109,8 @@ where
     }
 }
 
-/// Tests for the two cases in the module docs. `session` is that of the first copy.
+/// Returns whether the session has changed, or a server may have stalled. In both cases, the lost
+/// copy may arrive after `check` has read the nodes. `session` is that of the first copy.
 fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: LateWriteTracker) -> bool {
     let is_same_session = session.is_some() && client.session() == session;
     !is_same_session || tracker.may_be_late(client)

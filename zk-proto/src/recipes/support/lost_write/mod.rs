@@ -40,6 +40,8 @@
 //! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
 //! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the outcome may stay unknown |
 //!
+//! A *receipt* is a node that a transaction creates to show that it was applied.
+//!
 //! These helpers cover common cases from start to end:
 //!
 //! * [`write_once`] creates a node, and searches for it after a lost reply.

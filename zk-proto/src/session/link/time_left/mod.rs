@@ -21,7 +21,7 @@ use super::timeout_fractions::{
 use crate::{Instant, hosts::between, rng::Rng};
 pub(super) use attempt::Candidate;
 
-/// The least time for an attempt, however little is left: a busy server takes a while to answer.
+/// The shortest dial timeout, however little time is left: a busy server takes a while to answer.
 const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 
 /// The shortest back-off between dials, so that a long server list does not keep the client busy.

@@ -1,4 +1,5 @@
-//! Diagnoses an outage in which dials failed at once. The first rule to return a verdict wins:
+//! Diagnoses an outage in which dials (connection attempts) failed at once. An `Obstacle` says how
+//! a dial failed. Each row below has a `blame_*` method, and the first to return a verdict wins:
 //!
 //! | how dials fail | usual cause |
 //! |---|---|
@@ -18,7 +19,8 @@ impl Outage<'_> {
         let commonest = errors.max_by_key(|dials| self.count(dials.obstacle))?;
         let Obstacle::Error(culprit) = commonest.obstacle else { return None };
         let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
-        // Servers are dialled in turn, so a lead of one dial may only reflect their order.
+        // Require two more errors than closes and refusals. Servers are dialled in turn, so a
+        // difference of one may only show which server came first.
         let is_dominant = closed_or_refused == 0 || self.count(commonest.obstacle) > closed_or_refused + 1;
         if !is_dominant {
             return None;

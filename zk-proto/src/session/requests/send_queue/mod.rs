@@ -7,7 +7,8 @@
 //! A sent frame that may have to be resent is *kept* in its entry until the reply. It counts
 //! towards the queue's size until then.
 //!
-//! Requests leave in order, except for those that [`priority`] and [`receipts`] move to the front.
+//! Requests leave in order, except for urgent reads ([`priority`]) and deletes of the temporary
+//! nodes that prove a write ([`receipts`]).
 
 mod priority;
 pub(super) mod receipts;
@@ -109,8 +110,8 @@ impl<T> SendQueue<T> {
     /// Such a frame must not end with a spliced payload.
     ///
     /// That byte is a read's watch flag, or the mode of an `addWatch`. Before 3.9, a server keeps
-    /// only the last watch mode set on a path. For example, a queued `getData` with its watch flag
-    /// would replace a persistent watch that the session has just restored.
+    /// only the last watch mode set on a path. So if the session has just restored a persistent
+    /// watch on `/a`, it must clear the watch flag of a queued `getData /a`.
     pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {

@@ -1,9 +1,9 @@
 //! `Session::unwatch`: removing the last watch on a path also removes it on the server, even when
 //! that races with events, other watches and reconnects.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch. A
-//! *link* is one connection.
+//! Through a [`Pair`], each test plays both the application and the server. A *link* is one
+//! connection. The tests tag each request and watch, and `take_events` prints that tag first, as in
+//! `w: NodeDataChanged /a`.
 
 use super::Release::{self, Before3_9, Since3_9};
 use super::{EVENT_ZXID, NO_ZXID, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};

@@ -201,7 +201,9 @@ impl RandomRun {
                 let hidden = format!("{path}/{UNREADABLE_NAME}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
-                // A server may send no event for such a child, so the ledger must allow a delay.
+                // A recursive watch gets no event for such a child. Before 3.9, it also replaces a
+                // child watch, which then fires only once the session has set it again. Tell the
+                // ledger to allow that delay.
                 self.ledger.unreadable_child_zxids.insert(self.ensemble.zxid());
                 changed
             }
@@ -270,7 +272,7 @@ impl RandomRun {
     }
 
     /// Disconnects. If the client accepts read-only servers, also starts or ends a partition.
-    /// Partitioned servers are read-only, so any other client could not reconnect.
+    /// Partitioned servers are read-only, so a client that refuses them could not reconnect.
     fn toggle_partition(&mut self) {
         if self.session.config().read_only {
             self.ensemble.is_partitioned = !self.ensemble.is_partitioned;
@@ -331,7 +333,7 @@ impl RandomRun {
         self.open_link();
         self.send_some_output();
         self.serve_and_receive_all();
-        // A session on a read-only server probes for a writable one.
+        // A session on a read-only server probes for a writable one. This may end the partition.
         self.answer_probe();
         self.now = self.now + Duration::from_millis(20);
         self.run_timers();

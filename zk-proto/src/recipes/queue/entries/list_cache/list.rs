@@ -43,7 +43,7 @@ pub(super) struct CachedList {
     pub(super) entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
     by_id: BTreeSet<(Arc<str>, EntryKey)>,
-    /// Counts insertions since the listing. A take can wait for this to change.
+    /// Counts insertions since the listing. A consumer can wait for this to change.
     pub(super) insertions: u64,
     /// The `cversion` of the queue's node when it was listed, plus one for each event about a child
     /// since. A higher `cversion` on the server means that an event is missing.

@@ -36,8 +36,8 @@ impl ReadBack {
 }
 
 impl ClaimTarget<'_> {
-    /// Reads the claim's zxid, and with `PipelineRead` the entry. The server executes the
-    /// requests of a session in order, so these reads see a claim that was sent just before them.
+    /// Reads the claim's `czxid`. With `Strategy::PipelineRead`, also reads the entry. These reads
+    /// need not wait for the transaction's reply, because a session's requests execute in order.
     ///
     /// With `ReadFirstAndCount`, this reads nothing. The worker has already read the entry. Its
     /// transaction includes a `setData`, whose result has the zxid.
@@ -59,8 +59,8 @@ impl ClaimTarget<'_> {
 
     /// Reads the entry, unless the worker already has its data.
     ///
-    /// `guard` deletes the claim when it is dropped. So far it has recognized the node by its data,
-    /// which other clients can change. This gives it the `czxid`, which they cannot.
+    /// Also passes the `czxid` to `guard`, which deletes the claim when dropped. Until now, the
+    /// guard could recognize the claim only by its data, which other clients can change.
     pub(super) async fn read_after_win(
         &self,
         mut guard: OwnNode,
@@ -70,8 +70,7 @@ impl ClaimTarget<'_> {
         guard.identify_by_czxid(czxid);
         let item = match (item, &self.strategy) {
             (Some(item), _) => Some(item),
-            // The transaction has rewritten the entry since this read, so its version is one
-            // higher.
+            // `item` was read before the transaction, whose `setData` has raised the version.
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
             (None, Strategy::PipelineRead | Strategy::ReadAfterWinning) => {
                 self.store.read_entry(self.session, self.name()).await?
@@ -84,8 +83,8 @@ impl ClaimTarget<'_> {
         }
     }
 
-    /// Does both reads for a worker that has tried several entries at once, and won this one.
-    /// `results` is the reply to its [`transaction`](Self::transaction).
+    /// Reads the entry and the claim's `czxid`, after the worker has tried several entries at once
+    /// and won this one. `results` is the reply to its [`transaction`](Self::transaction).
     pub(in crate::recipes::queue::work) async fn read_after_batch_win(
         &self,
         guard: OwnNode,

@@ -6,6 +6,8 @@
 //! Suppose that worker A has claimed an item. Worker B may get it only once that claim is gone, for
 //! example because A's session has expired, or a simulated operator has deleted the claim. After A
 //! has acknowledged the item, B must not get it, except in two known races.
+//!
+//! `fail` and `ensure` report violations. `count` only records that a run has reached a case.
 
 use zk_proto::{
     SessionId, Zxid, path,
