@@ -39,8 +39,8 @@ impl<'a> ImportForecast<'a> {
 
     /// Prints the warnings.
     ///
-    /// To warn of counters that the file omits, pass `omitted_counters`. It finds the counters that
-    /// recreating the children would leave lower than in the source.
+    /// To warn of counters that the file omits, pass `omitted_counters`. It knows which counters
+    /// would be too low if an import only recreated the children.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);

@@ -46,13 +46,14 @@ impl<T, W: Clone> Machine for Session<T, W> {
                 // that name counts as a server.
                 let previous_count = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `closed_handshakes` records which servers have closed a handshake, by address
-                // index. With a different number of addresses, those indices are invalid.
+                // A server that is behind the session's zxid closes the handshake.
+                // `closed_handshakes` records such servers by address index. With a different
+                // number of addresses, those indices are invalid.
                 if self.rotation.servers_per_name() != previous_count {
                     self.closed_handshakes = None;
                 }
                 attempt.addresses = addresses;
-                // The address timer runs only in a handshake, not in a lookup or TCP connect.
+                // The address timer runs only during the TLS and ZooKeeper handshakes.
                 attempt.address_deadline = None;
             }
             Stage::Tls => attempt.start_address_timer(self.now, dials),

@@ -121,7 +121,7 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
         // `matches_digest` tries the names in UTF-8, ASCII and ISO 8859-1. `&[]` adds no other
         // charset.
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
-        // The server hashed `/zürich` in ASCII, and `Tree::digest` does not.
+        // The server hashed `/zürich` in ASCII, whereas `Tree::digest` uses UTF-8.
         if tree.get("/zürich").is_some() {
             assert_ne!(tree.digest(digest.version), Some(digest.tree_digest));
         } else {
@@ -219,8 +219,8 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
         let (expected, end) = decode_log(&whole);
         assert_eq!(end, Ok(()));
         let boundaries = record_offsets(&whole);
-        // The eight bytes of `dbid` in the header have no meaning.
-        // `sized` tests every 13th byte, or every byte if `ZK_TEST_FULL` is set.
+        // Skip bytes 8 to 15, the header's `dbid`, which has no meaning. Test every 13th byte, or
+        // every byte if `ZK_TEST_FULL` is set.
         for at in (0..8).chain(16..whole.len()).step_by(sized(13, 1)) {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);

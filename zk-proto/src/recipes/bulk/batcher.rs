@@ -155,7 +155,7 @@ impl fmt::Debug for WriteBatcher {
 struct SharedQueue(Arc<Mutex<WriteQueue>>);
 
 impl SharedQueue {
-    /// Runs `change` under the lock, and calls the wakers after it.
+    /// Runs `change` under the lock, and calls the wakers after unlocking.
     fn with<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = change(&mut queue);

@@ -1,12 +1,13 @@
-//! Creates an ephemeral node so that the client can find it if the reply is lost. For example, for
-//! `/jobs/a`, and all within one session:
+//! Creates an ephemeral node under a unique name, by which the client can find it if the reply is
+//! lost. All steps run in one session. If the program asks for `/jobs/a`, they are:
 //!
 //! 1. Create `/jobs/_c_<guid>-a`.
 //! 2. If the reply is lost, search for that name, and resend the create if the node is missing.
 //! 3. Handle a *late create*: a stalled server may still deliver the first request afterwards.
 //!
 //! If the call fails or is dropped, an [`OwnNode`] guard deletes the node. After a success, the
-//! node belongs to the program, and the client does not clean it up.
+//! node belongs to the program. So the name has a plain GUID, not the tagged kind by which the
+//! client finds and deletes leftover nodes of recipes.
 
 use core::time::Duration;
 

@@ -60,8 +60,8 @@ impl WriteGuard {
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let number = number.expect("it stands in line, so it has a number");
-        // Normally this is the same number. But if the counter is stuck at `i32::MAX`, the waiters
-        // have that number too, so the reader takes one less to stay ahead.
+        // Normally the number is unchanged. But if the sequence counter is stuck at `i32::MAX`, the
+        // waiters have that number too, so the reader takes one less to stay ahead.
         let reader_number = number.for_successor();
         // The replacement keeps the writer's fencing token.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));

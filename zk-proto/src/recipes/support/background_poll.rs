@@ -1,7 +1,8 @@
 //! Completes a future even while its caller is not being polled.
 //!
 //! For example, a lock must record its new node as soon as the create's reply arrives. The caller
-//! and a background task share the future: the task polls it, and the caller can drop it at once.
+//! and a background task share the future: the task polls it, but the caller can still cancel it
+//! without waiting for the task.
 
 use std::{
     future::poll_fn,

@@ -32,7 +32,8 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     let has_reconnected = end.is_none() && lost.is_outage_over;
 
     // A server that is behind the session suggests a restored ensemble. But a reconnect or a
-    // reported expiry shows that some server has accepted the session's zxid, so it was only a lag.
+    // reported expiry shows that some server has accepted the session's zxid. The probed server was
+    // then only lagging.
     let is_server_behind = last_probe(facts).is_some_and(|probe| probe.status == ServerStatus::Behind);
     if is_server_behind && !is_expired && !has_reconnected {
         return Verdict::likely(LossCause::Restored);
@@ -51,9 +52,9 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 
 /// Explains why servers did not know the session although its timeout had not passed.
 fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
-    // If the session's own server no longer knows it, the session was ended there. But one host
-    // name can stand for several servers. After a deliberate move (`Left`), a refusal under the old
-    // name may thus come from another server.
+    // If the session's own server no longer knows it, the session was ended there. But servers are
+    // compared by host name, and several can share one. If the client disconnected on purpose
+    // (`Left`), it may have reached another server with that name.
     let may_be_other_server = lost.reason == DisconnectReason::Left && !unknown_to.other_server;
     if unknown_to.last_server && !may_be_other_server {
         return LossCause::EndedByServer;
@@ -68,7 +69,8 @@ struct Silence {
     total: Duration,
     /// By how much the event loop has missed its deadlines.
     late: Duration,
-    /// By how much the wall clock has jumped ahead. This is not part of `total`.
+    /// By how much the wall clock has jumped ahead, as it does after the machine was suspended.
+    /// This is not part of `total`.
     asleep: Duration,
     timeout: Duration,
 }

@@ -145,7 +145,7 @@ fn resync_waiting_for_the_root() -> Mirror {
     mirror.queue_read("/r", ReadKind::Node);
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
-    // An empty root replaces the tree, which is why the descendants are `Absent` below.
+    // The tree is deleted, and only `/r` is recreated. So its descendants are `Absent` below.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
     // Losing the root's read puts it at the end of the queue.
@@ -156,8 +156,8 @@ fn resync_waiting_for_the_root() -> Mirror {
     mirror
 }
 
-/// A deletion event can give a resync its last answer: `Absent`, without a request. But if a later
-/// event reports a new node at that path, the resync must wait until that node is read.
+/// A resync need not read a node that an event has reported as deleted. But if a later event
+/// reports a new node at that path, the resync must wait until that node is read.
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = resync_waiting_for_the_root();

@@ -2,7 +2,8 @@
 //!
 //! A huge reply can exhaust a server's heap. So the session bundles a read only if its caller
 //! *promises* a maximum size for the result. A promise can be wrong: a `getData` promises 1 KiB,
-//! and returns 50 KiB. From then on, each `getData` that promises less than 50 KiB is sent alone.
+//! and returns 50 KiB. From then on, each `getData` that promises less than 50 KiB is sent
+//! unbundled.
 //!
 //! If the connection breaks with a bundle in flight, its size may have been the cause. So the limit
 //! drops to one read per request, and grows again as more reads are sent.
@@ -42,8 +43,8 @@ impl PromisedSize {
 pub(in crate::session) struct Bundling {
     /// The size of the largest data that exceeded its promised size.
     pub(in crate::session) oversized_bytes: usize,
-    /// As `oversized_bytes`, for child lists. These cause no warning, because their promises mostly
-    /// come from walks and caches, not from the program.
+    /// As `oversized_bytes`, for child lists. The client logs no warning for these, because their
+    /// promises mostly come from tree walks and caches, not from the program.
     oversized_list_bytes: usize,
     /// The value of `oversized_bytes` when the client last logged a warning.
     #[cfg(all(feature = "tracing", feature = "client"))]
@@ -101,8 +102,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         let data_bytes = result_bytes - RESULT_OVERHEAD;
         let largest = self.bundling.oversized_bytes_mut(op);
-        // Reads that promise less than `largest` are already sent alone. So only a new maximum
-        // affects the queue.
+        // Reads that promise less than `largest` are already excluded from bundles. So only a new
+        // maximum affects the queue.
         if data_bytes > *largest {
             *largest = data_bytes;
             for entry in &mut self.send_queue.entries {

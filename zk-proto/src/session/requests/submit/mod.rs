@@ -106,7 +106,7 @@ impl<T, W: Clone> Session<T, W> {
         mut options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
         let promised_size = PromisedSize::new(bytes).filter(|_| request.can_be_bundled());
-        // A read with a promised size may share a `multiRead` with others. If the size of that
+        // A read with a promised size may share a `multiRead` with others. If their combined size
         // causes a disconnect, the read must be resent instead of failing.
         options.resend |= promised_size.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());

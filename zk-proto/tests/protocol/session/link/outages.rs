@@ -4,10 +4,10 @@
 //! A client dials each server once, which is a *round*, and then backs off. By default, the
 //! back-off doubles from 100 ms to 2 s. Jitter shortens it by up to half.
 //!
-//! As expiry nears, the client hurries so that two more rounds fit. Suppose 6 s of a 10 s timeout
-//! are left. The client reserves 625 ms, a sixteenth of the timeout, for clock differences and
-//! delays. That leaves 5.4 s, so rounds start at most 2.7 s apart. This interval stops shrinking at
-//! 500 ms, a twentieth of the timeout.
+//! As expiry nears, the client shortens its back-offs and dial timeouts, so that two more rounds
+//! fit. Suppose 6 s of a 10 s timeout are left. The client reserves 625 ms, a sixteenth of the
+//! timeout, for clock differences and delays. That leaves 5.4 s, so rounds start at most 2.7 s
+//! apart. This interval stops shrinking at 500 ms, a twentieth of the timeout.
 
 use std::collections::BTreeMap;
 
@@ -157,7 +157,7 @@ impl Client<'_> {
 /// Near expiry, rounds are a twentieth of the timeout apart, so two fit into the last tenth.
 ///
 /// Silent and unreachable servers cannot use up that tenth. The client remembers which servers have
-/// timed out. Together, they get only as much time as one responsive server.
+/// timed out. Those servers share the time limit of a single dial.
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
     use Behavior::{Silent, Unreachable};
@@ -328,9 +328,9 @@ fn a_configured_back_off_of_zero_is_respected() {
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
-    // A running client keeps its dials short while it may still save its session, so they fail
-    // at a slow server. It may therefore need up to one session timeout longer than a new client. A
-    // `Pair` has a session timeout of 30 s.
+    // A running client keeps its dials short while it may still save its session, so they fail at a
+    // slow server. It may therefore need up to one session timeout longer than a new client. A
+    // `Pair` is a session whose server the test plays. Its session timeout is 30 s.
     //
     // Each case has the server list, and the servers' delay in seconds. A dial gets up to 7.5 s at
     // first, and 15 or 30 s in some later rounds. Only 30 s is enough for these delays.

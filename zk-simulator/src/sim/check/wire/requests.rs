@@ -113,8 +113,8 @@ impl ConnectionChecker {
         Ok(())
     }
 
-    /// Checks `since`, the zxid after which a `setWatches` asks for changes. If it is newer than
-    /// what the client has seen, events are lost. If it is too old, they are reported twice.
+    /// Checks `since`, the zxid after which a `setWatches` asks for changes. If `since` is newer
+    /// than what the client has seen, events are lost. If it is too old, they are reported twice.
     ///
     /// The lower bound applies only to the watches restored after a reconnect, which precede the
     /// application's first request. Later, the client also uses `setWatches` for single watches,

@@ -20,7 +20,7 @@ use crate::sim::{Oracle, Phase, Violation};
 /// The node that contains the limit of `/sem/shared`. The other semaphores have fixed limits.
 const LIMIT_NODE: &str = "/count";
 
-/// The highest limit of `/sem/shared`. It applies once faults have ended, and fits any request.
+/// The highest limit of `/sem/shared`. No client asks for more leases than this.
 const MAX_LEASES: u32 = 4;
 
 /// The node that holders write to.

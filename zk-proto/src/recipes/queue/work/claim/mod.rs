@@ -61,8 +61,8 @@ impl Created {
 
 /// When a worker reads the entry.
 ///
-/// A queue that limits deliveries must also [count](count) each claim. The worker does that by
-/// writing the entry's data back, which increments its version.
+/// A queue can limit how often an item is delivered. The entry's version then [counts](count) the
+/// claims: for each one, the worker writes the entry's data back unchanged.
 #[derive(Debug)]
 pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
@@ -154,8 +154,9 @@ impl<'a> ClaimTarget<'a> {
     /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`, which
     /// the guard needs. The caller then searches for the claim, as after a lost reply.
     async fn try_create(&self) -> Result<Option<Created>, Error> {
-        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` sends a read of
-        // the claim right behind the transaction, if one may be needed for the `czxid`.
+        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` gets the `czxid`
+        // by reading the claim right behind the transaction. `ReadFirstAndCount` needs no such
+        // read, because its `setData` returns the same zxid.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
