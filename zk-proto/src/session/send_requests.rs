@@ -22,9 +22,9 @@ use crate::{
 
 /// The maximum size of a write batch while the client holds a guard, such as a lock.
 ///
-/// A guard stays valid only while replies prove that the session is alive. Each reply proves that
-/// for the time at which its batch was built. A large batch can wait in a full socket for seconds,
-/// which makes the proof stale and delays the next heartbeat.
+/// A guard stays valid only while replies prove that the session is alive. The proof dates from
+/// when the request's batch was built. A large batch can wait in a full socket for seconds, which
+/// makes the proof stale and delays the next heartbeat.
 const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
 
 impl<T, W: Clone> Session<T, W> {
@@ -124,8 +124,8 @@ pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut 
 /// Keeps `in_flight` sorted by request id (not the xid), for the binary search in
 /// `Ready::position`.
 ///
-/// A prioritized request overtakes older ones, so the ids could be 4, 9, 5. This makes them 4, 4,
-/// 5. The duplicate does no harm, because the search ignores prioritized requests.
+/// Suppose that the prioritized request 9 is sent between requests 4 and 5. It then gets the id of
+/// request 4. The duplicate does no harm, because the search ignores prioritized requests.
 #[cold]
 fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let mut newest = in_flight.iter_mut().rev();

@@ -57,7 +57,8 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
 /// The reads widen the window to 32 + 125 reads. A read takes as much room as 16 writes, so all
 /// 2,400 writes would fit. A heartbeat would wait behind them for 12 s, and the lock would be lost.
 ///
-/// So the window also limits the number of requests, here to 512 + 125. Those take only 3 s.
+/// So the window also limits the number of requests, here to 512 + 125. The server answers that
+/// many in about 3 s.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {

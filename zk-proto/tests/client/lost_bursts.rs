@@ -78,7 +78,7 @@ fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     for with_retries in [Queue::exact, Queue::put_again] {
         run_with_short_session(async |env| {
             let queue = with_retries(prepare_idle_queue(&env).await);
-            // An `exact` put also creates a node below this one, which proves that it was applied.
+            // An `exact` put also creates a receipt here, as proof that the put was applied.
             env.other_client.create("/q-receipts", b"").await.unwrap();
             stop_answering_at_next_write(&env);
 
@@ -246,7 +246,7 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
     });
 }
 
-/// `abandoned_writes` counts the puts and plain writes that the client gives up after `close`.
+/// `abandoned_writes` counts the puts and plain writes that the client gives up while closing.
 #[test]
 fn close_counts_the_writes_that_a_lost_connection_fails() {
     run_with_short_session(async |env| {

@@ -119,7 +119,8 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     server.run_until_idle();
 
     // The oldest pending request is the retry. It needs a new receipt path, because the client
-    // deletes the first path in the background. That delete could remove the retry's receipt.
+    // deletes the first path in the background. With the same path, that delete could remove the
+    // retry's receipt.
     assert_ne!(receipt_path(&server.requests[0]), first);
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
     assert!(

@@ -32,7 +32,8 @@ use crate::{
 /// list is about 1 kB.
 const MAX_LIMIT_FOR_LISTING: usize = 20;
 
-/// How long a producer reuses its count of foreign children while the queue changes.
+/// How long a producer reuses its count of foreign children while the queue changes. Meanwhile, the
+/// count can be too high or too low.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Store {
@@ -42,7 +43,8 @@ impl Store {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let may_wait = when_full == WhenFull::Wait;
         // An outdated count of foreign children can make the queue look full. That only delays a
-        // producer that waits. Any other would return `Put::Full`, so it does not use that count.
+        // producer that waits. A producer that may not wait would wrongly return `Put::Full`, so it
+        // does not use that count.
         let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if waits_by_stat {

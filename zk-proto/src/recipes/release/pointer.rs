@@ -1,6 +1,6 @@
 //! Makes an existing *release* (one version of a configuration) current, for example to roll back
-//! from release 8 to 7. The client verifies 7, and then writes its name to the *pointer* node by
-//! compare-and-set.
+//! from release 8 to 7. The *pointer* is the node that names the current release. The client
+//! verifies release 7, and then updates the pointer by compare-and-set.
 //!
 //! Reads go through `retry_step`, which returns `None` when the call's time limit has passed.
 

@@ -100,8 +100,8 @@ impl Commit {
         Ok(Preconditions { must_stay_absent, prior_states })
     }
 
-    /// Returns the node whose absence check covers `path`. If `/a` exists and `/a/b` does not, that
-    /// is `/a/b` even for `/a/b/c`, because a create needs an existing parent.
+    /// Returns the node to create and delete as the absence check for `path`. A create needs an
+    /// existing parent. So if `path` is `/a/b/c` and only `/a` exists, this returns `/a/b`.
     ///
     /// Returns `None` if this transaction creates one of the missing nodes. That create fails if
     /// the node exists, so no other check is needed.

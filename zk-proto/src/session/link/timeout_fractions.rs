@@ -5,10 +5,10 @@
 //! 60 s, but loses a session with a timeout of 4 s.
 //!
 //! So [`time_left`](super::time_left) divides the session's remaining time, minus a reserve, among
-//! the servers. That time is the *budget*. A *round* is one attempt to connect to each server,
-//! including the handshake. With three servers and a budget of 6 s:
+//! the servers. That time is the *budget*. An attempt to connect includes the handshake. In a
+//! *round*, each server gets one attempt. With three servers and a budget of 6 s:
 //!
-//! * An attempt may take 1.5 s, which leaves 1.5 s for a retry.
+//! * Each of the three attempts may take 1.5 s, which leaves 1.5 s for a retry.
 //! * If the attempts fail quickly, the next round starts within 3 s, half of the budget.
 //! * The back-offs within a round share a quarter of those 3 s, so each takes at most 250 ms.
 //!
@@ -58,7 +58,7 @@ pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 /// server. All silent servers together get only one server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
-/// The cap on an attempt's minimum time limit on a slow network (1 s).
+/// On a slow network, the client extends an attempt's time limit up to this (1 s).
 ///
 /// An attempt gets at least twice the time that the previous connection took to become ready.
 /// Without this cap, one slow handshake would use up the time for the other servers.

@@ -30,8 +30,8 @@
 //! * `Lost`: the write is an unlikely cause. The recipe retries with the same count.
 //! * `LostRepeatedly`: the write may be the cause. The recipe adds one to the count, and retries.
 //!
-//! Only when the count reaches 4 does the recipe give up and pass `LostRepeatedly` on. So for a
-//! program that error is always final, although a recipe retries after it.
+//! Only when the count reaches 4 does the recipe give up and pass `LostRepeatedly` on. So when a
+//! program sees that error, there are no more retries.
 
 use alloc::collections::VecDeque;
 

@@ -50,8 +50,8 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
-        // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
-        // The flags differ for ClickHouse Keeper, which keeps several modes even without zxids.
+        // Only servers from 3.9 on send a zxid. They also keep watches of several modes on one
+        // path. ClickHouse Keeper does that without sending zxids, so there are two flags.
         self.server_keeps_all_modes |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
 
@@ -76,7 +76,7 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        // The path for which the session derived a `NodeChildrenChanged` from the previous event.
+        // If the previous event led to a derived `NodeChildrenChanged`, this is the parent's path.
         let just_derived = self.derived_event_path.take();
         let key = self.paths.find(event.path)?;
         if !may_be_catch_up {

@@ -17,10 +17,11 @@ use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
     /// Applies the child list of `path`, the reply to the read `sent`. `stat` is the parent's. It
-    /// is `None` if the read could be batched, because `multiRead` returns lists without a `Stat`.
+    /// is `None` if the cache has asked only for the names, which allows batching in a `multiRead`.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a resync (a reread of the tree) has followed the request, another list
-        // will follow. This one is still useful if its `czxid` shows whether `path` was recreated.
+        // will follow. This one is still useful if it has a `stat`, whose `czxid` shows whether
+        // `path` was recreated.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
         let is_parent_new = match (self.nodes.get(path), stat) {
             (None, _) => true,

@@ -91,7 +91,8 @@ impl Reconciler {
 
     fn is_due_to_changed_node(&self, error: &Error, step: StepKind) -> bool {
         match error.code() {
-            // A sequential node has no path to check until its number is known.
+            // A sequential node has no path to check until its number is known. `TakeOver` replaces
+            // another owner's node with a delete and a create.
             Some(ErrorCode::NodeExists) => self.path.is_some() && matches!(step, StepKind::Create | StepKind::TakeOver),
             Some(ErrorCode::NoNode | ErrorCode::BadVersion) => {
                 matches!(step, StepKind::TakeOver | StepKind::Write | StepKind::Read)

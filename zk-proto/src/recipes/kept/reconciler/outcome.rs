@@ -1,4 +1,4 @@
-//! Records the replies that the background task of a `KeptNode` has received, and continues.
+//! Records the replies that the background task of a `KeptNode` receives, and acts on them.
 //!
 //! The task works in *steps*. For example, one step pipelines a `setData` with an `exists` that
 //! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
@@ -60,7 +60,7 @@ impl Reconciler {
         }
     }
 
-    /// Records which of the caller's values the node has. `generation` numbers those values.
+    /// Records which data the node has now. `generation` grows each time the caller sets new data.
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
         // Servers before 3.9 do not return the `Stat` of a node that a multi creates. Use
         // the check's `mzxid` instead, if version 0 shows that nothing was written since.

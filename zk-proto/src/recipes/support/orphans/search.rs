@@ -5,7 +5,8 @@
 //! no guard owns.
 //!
 //! Most recipe nodes have a *tag* in their name or data: a hash under this client's secret key. The
-//! client's in-memory *ledger* has that key, the names that guards own, and the untagged paths.
+//! client's in-memory *ledger* stores that key and the names that guards own. For nodes without a
+//! tag, it records where and when recipes have created them.
 
 use std::{ops::RangeInclusive, pin::Pin};
 

@@ -1,8 +1,8 @@
 //! Keeps writes from being in flight together with a request that the server may not support.
 //!
 //! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. The
-//! other requests in flight lose their replies, although 3.4.14 applies those before that operation
-//! and the one right after it. The outcome of a write among them would be unknown.
+//! other requests in flight lose their replies. Yet 3.4.14 applies all earlier requests, and even
+//! the next one. So the outcome of a write among them would be unknown.
 //!
 //! For example, `setData`, `addWatch` and `delete` are queued for a server of unknown version.
 //! `addWatch` needs ZooKeeper 3.6, so it is a *trial*: a request that the server may not support.
@@ -52,8 +52,8 @@ pub(in crate::session) struct Gate {
 #[derive(Clone, Copy, Debug)]
 struct SentRequest {
     id: RequestId,
-    /// The request's operation, or for a multi, the one that needs the highest ZooKeeper version.
-    /// Empty if every server supports the request.
+    /// The request's operation. For a multi, it is the inner operation that needs the highest
+    /// ZooKeeper version. Empty if every server supports the request.
     required_op: OpSet,
 }
 
@@ -210,9 +210,9 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
 
 /// Returns whether losing the reply to this request would leave an unknown outcome.
 ///
-/// That is not so for setting a watch, because the watch ends with the connection. The session's
-/// own requests are safe to lose too, except `Close`. An `Orphan` is a request whose caller has
-/// given up.
+/// A request that sets a watch is safe to lose, because the watch ends with the connection. The
+/// session's own requests are safe to lose too, except `Close`. An `Orphan` is a request whose
+/// caller has given up.
 fn is_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {

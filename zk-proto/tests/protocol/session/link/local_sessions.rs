@@ -69,7 +69,7 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
     let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
     // Longer than a connection attempt may take, but shorter than the session timeout.
     let silent: Action = |pair| pair.advance(SECOND * 12);
-    // Each row has the reaction of home, and the cause that the client then reports.
+    // Each row has the home server's reaction, and the cause that the client then reports.
     //
     // If home answers but does not resume the session, the session was probably closed. A read-only
     // handshake does not count as resuming it. If home does not answer, the session may have been

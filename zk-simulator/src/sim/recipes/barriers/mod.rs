@@ -128,7 +128,8 @@ struct OpenState {
     opened_by: Zxid,
 }
 
-/// Returns the points from `start` on at which `room` was open, oldest first.
+/// Returns the points from `start` on at which `room` was open, oldest first. The *oracle* is the
+/// record of committed transactions.
 fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState> {
     let ready_path = format!("{room}/ready");
     let zxids = [start].into_iter().chain(oracle.changes_since(start).iter().map(|change| change.zxid));
@@ -269,8 +270,8 @@ impl Worker<BarrierScript> {
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
-    /// Checks that a member whose `enter_timeout` has timed out was not present at an opening. An
-    /// opening counts on every member that is present, so such a member must enter.
+    /// Checks that a member whose `enter_timeout` has timed out was not present at an opening. The
+    /// others would have counted it, so it would have had to enter despite its timeout.
     fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.

@@ -158,8 +158,7 @@ impl Case {
 
     /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
     fn is_granted_to_command(&self, acl: &[Acl], perms: Perms) -> bool {
-        // An entry without permissions prints as `scheme:id:`, the prefix that `is_granted_to`
-        // needs.
+        // `is_granted_to` needs `scheme:id:`, which is how an entry without permissions prints.
         let own_id = self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry));
         self.credentials == AUTH_AS_SUPER
             || own_id.is_some_and(|id| is_granted_to(acl, perms, &id))
@@ -229,7 +228,8 @@ fn effective_perms(acl: &[Acl], entry: &Acl) -> Perms {
     let applies = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
     let granted = acl.iter().filter(applies).fold(Perms::NONE, |granted, other| granted | other.perms);
     // A client with `ADMIN` can grant itself any permission, so adding one exposes nothing. A
-    // command without credentials does that temporarily, but never for `READ`.
+    // command without credentials temporarily adds write permissions to such an entry. It never
+    // adds `READ`, so that counts only if the ACL grants it.
     let all_but_read = Perms(!Perms::READ.0);
     if granted.contains(Perms::ADMIN) { granted | all_but_read } else { granted }
 }

@@ -1,8 +1,8 @@
 //! Chooses the next *entry* (an item's node) to take from the cached child list of a long queue.
 //!
-//! Several tasks can share that list. If it is A, B, C and two tasks both chose A, one delete would
-//! fail. So choosing A removes it from the list, and the second task gets B. If the first task is
-//! cancelled, A returns to the list.
+//! Several tasks can share that list. Suppose that it holds A, B and C. If two tasks both chose A,
+//! one of them would fail to delete it. So choosing A removes it from the list, and the second task
+//! gets B. If the first task is cancelled, A returns to the list.
 
 use std::{sync::Arc, task::Wake, time::Duration};
 
