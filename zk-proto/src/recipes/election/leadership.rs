@@ -88,8 +88,8 @@ pub struct Term {
 /// The candidate counts each time that it stops leading. The cursor is the count that the program
 /// has seen. If the count is 3 and the cursor is 2, the program has missed a loss.
 ///
-/// It is atomic because `changed` advances it through a shared reference. Clones share it.
-/// Otherwise a loop that passes a new clone to each call would get the same loss forever.
+/// The cursor is atomic because `changed` advances it through a shared reference. Clones of a
+/// `Term` share it, or a loop that passes a new clone to each call would get the same loss forever.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossCursor(Arc<AtomicU64>);
 

@@ -14,8 +14,8 @@
 //! child for each setting. A client is still writing release 8, and its ephemeral node below
 //! `<path>/writing` shows that it is alive. Release 1 will be deleted.
 //!
-//! `current` is the *pointer*: it names the current release. Each `<32 hex>` is a UUID. The
-//! pointer's second one is new for each write.
+//! Each `<32 hex>` is a UUID. `current` is the *pointer*: it contains the name of the current
+//! release, and a UUID that changes with each write.
 
 use std::fmt::Write;
 

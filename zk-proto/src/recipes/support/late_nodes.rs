@@ -61,8 +61,8 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 
 /// Removes a node, and removes it again if a late write recreates it.
 ///
-/// The checks for a late copy start after the removal. Before it, the write may still be in flight,
-/// so the client does not yet know whether it can arrive late.
+/// The periodic checks start only after the first removal. Until then, the write may still be in
+/// flight, so the client cannot tell whether it will be lost and arrive late.
 pub(crate) struct RemoveWithLateCopy<R> {
     node: R,
     tracker: LateWriteTracker,

@@ -2,8 +2,8 @@
 //!
 //! Each transaction must be small enough for the servers to accept. But a server also keeps its
 //! last 500 transactions in its heap, and 500 batches of 512 KiB are 250 MiB. So the client follows
-//! large batches with *padding*: tiny transactions without effect. Seven of them after each such
-//! batch bring the average down to 64 KiB.
+//! large batches with *padding*: tiny transactions without effect. One batch of 512 KiB and seven
+//! padding transactions have an average size of 64 KiB.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const MAX_TRANSACTION_BYTES: usize = 512 << 10;
 /// (`commitLogCount`), and each takes several times its size there.
 const MAX_AVERAGE_BYTES: usize = 64 << 10;
 
-/// Room for the ids of a session that the client cannot know, such as the subject of its
+/// Room for those auth identities that the client cannot know, such as the subject of its
 /// certificate or its Kerberos principal.
 const UNKNOWN_IDS_BYTES: usize = 4 << 10;
 

@@ -1,7 +1,7 @@
 //! Servers that break the protocol, and secrets that must not appear in logs.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`,
+//! `a: Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch.
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};

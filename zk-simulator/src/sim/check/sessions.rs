@@ -50,7 +50,8 @@ impl Expired {
     /// `zk-proto`. A *round* is one dial to each server. The times below are for a 10 s timeout.
     fn allowed_dial_delay(&self) -> Duration {
         let timeout = self.timeout;
-        // The client assumes expiry after 15 s of silence. This check allows that from 14 s on.
+        // A session can outlive its timeout by a server tick, so the client assumes expiry only
+        // after 15 s of silence. This threshold, 14 s, is a little below that.
         let may_assume_expiry = self.silent_for > timeout * 14 / 10;
         if may_assume_expiry {
             // The session can still exist, because a restarted ensemble keeps it for another 10 s.

@@ -27,8 +27,8 @@ impl Reconciler {
             // Only for a missing node, which was handled above.
             Action::Create => self.recreate(),
             Action::UpToDate => {
-                // The task may have waited to repair the node, which is now unnecessary. That wait
-                // must not count for a later repair.
+                // The flag lets the next repair, such as recreating the node, skip its back-off. No
+                // repair is needed now, and a later one must back off again.
                 self.has_backed_off = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();

@@ -1,6 +1,8 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
 //! The `ensure_*` functions all call [`create_missing`], and differ in the nodes' modes and ACLs.
+//! An empty list of modes makes all nodes persistent. The `Role` says whether the ACL is meant for
+//! the last node of the path (`Node`), or for a child of it (`Parent`).
 //!
 //! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
 //! `ensure_container` creates that node as a container, and `/locks` by default as persistent.

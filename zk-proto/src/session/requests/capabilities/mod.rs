@@ -128,8 +128,8 @@ fn bit(op: OpCode) -> u16 {
 /// back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == suspect.0) {
-        // For `create2`, `same_release_or_later` would disable every optional operation on a mere
-        // guess. `None` means that `suspect` is empty.
+        // `create2` is from 3.5.0, so the arm below would disable every optional operation on a
+        // mere guess. `None` means that `suspect` is empty.
         Some((OpCode::Create2, _)) | None => suspect,
         Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
     }

@@ -5,8 +5,8 @@
 //! may not read. A server sets the recursive watches of a frame last. Before 3.9, that replaces the
 //! child watch on `/a` (ZOOKEEPER-4466).
 //!
-//! So the child watch is postponed to a second round. It does not replace the recursive watch in
-//! turn: that one gets its events from the server's separate table of data watches.
+//! So the child watch is postponed to a second round. The recursive watch survives that, because it
+//! gets its events from the server's separate table of data watches.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -26,9 +26,9 @@ pub(super) struct ReplayCursor {
     /// frame became full in the middle of the path.
     kinds_done: usize,
     round: Round,
-    /// Whether to skip the paths for which `is_shared` is false. On a shared path, one watch can
-    /// replace another, so their order matters. Resending a throttled frame breaks that order, and
-    /// the session then sends the watches of these paths once more.
+    /// Whether to visit only *shared* paths, which have a persistent watch and another kind. There,
+    /// one watch can replace another, so their order matters. Resending a throttled frame breaks
+    /// that order, and the session then sends the watches of these paths once more.
     only_shared_paths: bool,
 }
 

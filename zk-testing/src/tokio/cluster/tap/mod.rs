@@ -3,8 +3,8 @@
 //!
 //! Suppose that a run is to lose the reply to a client's third request. The connection's [`Tap`]
 //! reports each request to the run's [`Recording`]. For the third, the recording returns
-//! `Fault::Lost`. The tap then forwards the request, but drops the reply. [`inject`] implements
-//! each fault.
+//! `Fault::Lost`. The tap then forwards the request, but cuts the connection before the reply.
+//! [`inject`] implements each fault.
 
 mod inject;
 
@@ -78,7 +78,7 @@ pub(super) struct Tap {
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
         // Some recipes send `exists` on a timer. On the wire, that looks like a request from the
-        // test. So make the client list these requests, for `detect_periodic`.
+        // test. This test hook makes the client keep a list of them, for `detect_periodic`.
         peer.idling.note_checks();
         Self {
             recording,
@@ -186,7 +186,7 @@ impl Tap {
         FaultContext {
             is_closing: op == OpCode::CloseSession,
             is_write,
-            // Here, pings and syncs count as reads: repeating them also shows a waiting client.
+            // This field detects a client that polls, so pings and syncs count as reads too.
             is_repeated_read: is_repeated && !is_write,
             // `Fault::Lagging` hides either all changes that the client has not seen, or only the
             // newest. So it only matters whether there are none, one, or several.

@@ -1,4 +1,4 @@
-//! Checks that the FIFO, priority and delay queues lose, duplicate and reorder no item.
+//! Checks that the FIFO, priority and delay queues never lose, duplicate or reorder an item.
 //!
 //! A put creates a node, and a take deletes it. So if process 2 reports that it has taken an item,
 //! the committed history (the `Oracle`) must show that one of its sessions deleted the node.
@@ -35,8 +35,8 @@ pub(super) struct ItemRecord {
     pub(super) rank: i64,
     /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
-    /// How many sessions the process had had when it put the item. A take with the same count runs
-    /// in the same session, and so must see the put.
+    /// The process's session count at the time of the put. A take with the same count runs in the
+    /// same session, and so must see the put.
     pub(super) session_count: usize,
     /// The paths of its entries. There are several only if it was put more than once.
     pub(super) paths: BTreeSet<Arc<str>>,
@@ -256,8 +256,8 @@ impl Worker<PlainScript> {
         self.count_if(self.oracle(has_predecessor), "put back");
     }
 
-    /// Checks that the take of `item` skipped no more urgent item that the same client had put, and
-    /// that existed throughout the take.
+    /// Checks that the take of `item` did not skip a more urgent item. An item counts only if the
+    /// same client put it, and it existed throughout the take.
     pub(super) fn check_priority_order(&self, item: &Item, start: TakeStart) {
         let Some(priority) = item.priority() else { return };
         // A client is certain to see its own writes only within one session.
