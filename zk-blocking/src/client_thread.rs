@@ -56,8 +56,8 @@ const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 mod state {
     /// The owner runs the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
-    /// The owner must run the driver once more. If the loop had no owner, this falls to the
-    /// background thread.
+    /// The owner must run the driver once more. If the loop had no owner, the background thread now
+    /// counts as its owner.
     pub(super) const NOTIFIED: u8 = 1;
     /// The owner sleeps in the poll, or is about to.
     pub(super) const ASLEEP: u8 = 2;
@@ -172,8 +172,8 @@ impl ClientThread {
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
         // If the loop has an owner, that thread will send the caller's request, so the caller may
-        // return. Without an owner, no other thread may know of the request (see `wake` below). The
-        // caller must then run the driver, even if it is already done.
+        // return. Without an owner, it is possible that `wake` has told no thread of the request.
+        // The caller must then run the driver, even if it is already done.
         if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
@@ -208,9 +208,10 @@ impl ClientThread {
     /// This does not block on the mutex. A busy caller would then pay a system call for each
     /// unlock, only to lock again before the background thread has woken up.
     fn try_lock_in_background(&self) -> Option<MutexGuard<'_, Option<EventLoop>>> {
-        // A caller may be unlocking right now, and swaps this flag afterwards. If our swap comes
-        // first, the caller sees `true` and unparks this thread. If it comes second, it reads the
-        // caller's write, so `try_lock` sees the unlock. A plain store would not guarantee that.
+        // This races with `drive_until`, where a caller unlocks the loop and then swaps this flag.
+        // If our swap comes first, the caller sees `true` and unparks this thread. If it comes
+        // second, it reads the caller's write, so `try_lock` sees the unlock. A plain store would
+        // not guarantee that.
         self.is_background_parked.swap(true, SeqCst);
         let event_loop = match self.event_loop.try_lock() {
             Ok(event_loop) => event_loop,

@@ -11,8 +11,8 @@ use crate::{Instant, SessionId, Zxid};
 #[derive(Debug, Default)]
 pub(super) struct RecipeState {
     /// The session and `czxid` of each node that a caller has [reserved](super::NodeReservation).
-    /// The names of these nodes do not show their owner, so two callers could otherwise use the
-    /// same one.
+    /// The names of these nodes do not show their owner, so without a reservation one caller could
+    /// mistake another's node for its own.
     pub(super) reserved_nodes: BTreeSet<(SessionId, Zxid)>,
     /// Wakers that tell recipes that the client has ended. Each is taken when it is woken.
     pub(super) end_hooks: Option<Box<Slots<Option<Waker>>>>,
@@ -30,8 +30,8 @@ pub(super) struct RecipeState {
     /// When a transaction of combined writes was last lost with its connection. Its size may have
     /// caused that, so the client stops combining writes for a while.
     pub(super) batch_lost_at: Option<Instant>,
-    /// Servers keep recent transactions in memory, so recipes limit their average size. Smaller
-    /// transactions earn this credit, in bytes, and larger ones spend it.
+    /// Servers keep recent transactions in memory, so recipes limit their average size. This is the
+    /// number of bytes by which recent transactions have stayed below that limit.
     pub(super) write_credit: u32,
     /// Each active bulk job, such as a cache load, holds a clone. The reference count thus shows
     /// how many are running.

@@ -254,7 +254,8 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// The *pointer* is the node `current`, whose data names one of its siblings. The writer creates
 /// `v2`, points to it, and deletes `v1`, so on the server the pointer never dangles.
 ///
-/// It could dangle in the cache, which holds back removals and new nodes to show them in one step:
+/// It could dangle in the cache. A new node may replace a deleted one, so the cache holds both
+/// changes back, and shows them in one step:
 ///
 /// * The removal of `/t/a/v1` waits, and the new `/t/b/v2` is held back with it.
 /// * `/t/b/current` changes to "v2". Data updates are shown at once.
@@ -289,8 +290,8 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
     });
 }
 
-/// A cache shows a deleted node until it has read the new nodes, which may replace it. It normally
-/// waits at most 1 s. Giving up during an outage would leave the view with neither node.
+/// A cache keeps showing a deleted node until it has read the new nodes, which may replace it. It
+/// normally waits at most 1 s. Giving up during an outage would leave the view with neither node.
 #[test]
 fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
     run(async |env| {

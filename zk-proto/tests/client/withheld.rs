@@ -81,7 +81,7 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
     Barrier::new(&env.other_client, "/a").unwrap().set().await.unwrap();
     let barrier = Barrier::new(&env.client, "/a").unwrap();
     let mut wait = Box::pin(async move { barrier.wait().await.map_err(|error| error.code()) });
-    // `DELIVERY_MS` only lets requests and events arrive.
+    // `DELIVERY_MS` is long enough for requests to arrive, and far below a check interval.
     assert_eq!(env.timeout_ms(DELIVERY_MS, &mut wait).await, None);
     wait
 }
@@ -388,10 +388,10 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
-    // `Config::recheck_interval` allows up to 32 checks per configured interval. Only the default
-    // is slower, to keep idle clients cheap. So in 10 s, an interval of 8 s allows 40 checks. Zero
-    // is raised to 100 ms, which allows 3,200. These are upper limits, so the ranges leave some
-    // slack below them. `None` turns the checks off.
+    // An explicit `recheck_interval` allows 32 checks per interval. (The default rate is lower, to
+    // keep idle clients cheap.) In 10 s, an interval of 8 s thus allows 40 checks. Zero is raised
+    // to 100 ms, which allows 3,200. These are upper limits, so the ranges leave some slack below
+    // them. `None` turns the checks off.
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),

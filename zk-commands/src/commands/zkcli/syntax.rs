@@ -1,7 +1,8 @@
 //! Parses the commands of zkCli, ZooKeeper's own shell (package `org.apache.zookeeper.cli`).
 //!
-//! This program's shell, `zk shell`, accepts them besides its own. Where both have a command,
-//! `zk`'s syntax wins: `get /app` is left to `zk`, but `get -w /app` is parsed here.
+//! This program's shell, `zk shell`, accepts them besides its own. If a line is valid in both,
+//! `zk`'s syntax wins. So `get /app` is left to `zk`. But `zk get` has no `-w`, so `get -w /app` is
+//! parsed here.
 
 use std::{
     ffi::{OsStr, OsString},

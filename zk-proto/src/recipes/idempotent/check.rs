@@ -1,9 +1,9 @@
 //! Reads a node to decide whether a *lost attempt*, a write that got no reply, was applied.
 //!
 //! Suppose that a `set_data` expects version 4, and the connection breaks before the reply. The
-//! client resends the write, and gets `BadVersion`. If the node now has this data and version 5,
-//! the lost attempt counts as applied. An equal write of another client looks the same, so it
-//! counts too.
+//! client resends the write, and gets `BadVersion`. If the node now has the written data and
+//! version 5, the lost attempt counts as applied. An equal write of another client looks the same,
+//! so it counts too.
 
 use bytes::Bytes;
 
@@ -99,7 +99,8 @@ impl RetriedCall<'_> {
         })
     }
 
-    /// Returns the current `Stat` for a `set_data` whose resend has succeeded with `resent`.
+    /// Returns the current `Stat` for a `set_data` whose resend has returned the `Stat` in
+    /// `resent`. The call has already waited for the lost attempt to arrive.
     ///
     /// Without an expected version, the write can be applied twice. Suppose that the resend creates
     /// version 5. A stalled server then delivers the lost attempt, which creates version 6. The

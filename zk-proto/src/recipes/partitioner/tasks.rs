@@ -30,7 +30,7 @@ pub(super) struct ShareUpdater {
     pub(super) group_path: String,
     pub(super) id: String,
     /// A hash of the partitions' names, which each member stores in its node. Members with another
-    /// fingerprint, the *dissenters*, divide another set and are left out of this division.
+    /// fingerprint (`dissenters`) have other partitions, and get none of these.
     pub(super) fingerprint: String,
     pub(super) partitions: Arc<[Arc<str>]>,
     /// How long the member list must be unchanged before the share is recomputed.

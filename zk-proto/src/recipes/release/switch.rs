@@ -1,10 +1,10 @@
 //! The transaction that switches a configuration to another *release*, one of its versions.
 //!
-//! To switch to release 8, it writes that name to the *pointer* node by compare-and-set. It also
-//! writes the node of release 8, for example to mark it as published.
+//! The *pointer* is the node that names the current release. To publish release 8, the transaction
+//! sets the pointer to 8 by compare-and-set, and marks the release's own node as published.
 //!
 //! If the reply is lost, the client reads both nodes. Another client may have set the pointer to 9
-//! by then, but a new release 8 that is marked as published still proves success.
+//! by then, but the mark on release 8 still proves that the transaction was applied.
 
 use bytes::Bytes;
 
@@ -40,8 +40,8 @@ use crate::{
 pub(super) enum ReleaseWrite {
     /// Marks a new release as published.
     Publish,
-    /// Rewrites an existing release unchanged. A client that is about to prune it expects the old
-    /// version, and so fails.
+    /// Rewrites an existing release unchanged, to raise its node's version. A client that is about
+    /// to delete the release then gets `BadVersion`.
     BumpVersion { from: i32 },
 }
 
@@ -125,9 +125,12 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // Bind only the first copy to the required session. A bound request fails locally once that
-        // session has ended, which would reveal nothing about the first copy. An unbound resend is
-        // safe: `ops` delete an ephemeral node of that session, so they fail after its expiry.
+        // With `in_session`, a request fails without being sent if the session has ended. A resend
+        // must not fail that way: the client needs the server's reply to learn what became of the
+        // first copy.
+        //
+        // Resending in a later session is safe. `ops` delete an ephemeral node of the required
+        // session, so the transaction fails once the server has expired that session.
         if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }

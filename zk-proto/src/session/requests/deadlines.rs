@@ -31,7 +31,7 @@ struct Queues {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Limit {
     request: RequestId,
-    /// The limit does not expire until this long after `last_reply`. Zero, unless
+    /// The limit expires no earlier than `last_reply + after_reply`. This field is zero unless
     /// `exclude_queue_time` was called.
     after_reply: Duration,
 }

@@ -3,9 +3,9 @@
 //! For example, the reply to a lock's create is lost. The contender must still get the lock when
 //! its rival releases it.
 //!
-//! `with_each_refusal_or_write_fault` reruns a test many times. Each run picks another request, and
-//! refuses it, loses its reply or delays it. The session survives, so guards stay valid.
-//! `with_each_fault` also loses requests and sessions.
+//! `with_each_refusal_or_write_fault` reruns a test many times. Each run refuses a request, loses a
+//! write's reply, or delays a write. The session survives, so guards stay valid. `with_each_fault`
+//! also loses requests and sessions.
 //!
 //! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
 
@@ -19,7 +19,7 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
     let ours = new_lock(&env.client);
     let theirs = new_lock(&env.other_client);
     let rival = theirs.acquire().await.unwrap();
-    // `retry_once` retries a call that the fault has made fail. It panics on other errors.
+    // `retry_once` retries a call if it fails because of the fault. It panics on other errors.
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
@@ -267,8 +267,7 @@ fn a_barrier() {
             // Let `wait` get past its fault while the barrier is still set.
             env.wait_for_retries().await;
             let is_removed = env.retry_once(async || ours.remove().await).await;
-            // If a fault hides that the first attempt has deleted the node, the retry finds nothing
-            // to remove.
+            // The first attempt can delete the node and still fail. The retry then returns false.
             assert!(is_removed || !env.can_determine_outcome());
         };
         zip(wait, remove).await;

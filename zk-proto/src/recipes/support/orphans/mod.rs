@@ -1,14 +1,17 @@
-//! Recognizes *orphans*: nodes that a recipe has deleted, and a restored backup has brought back.
+//! Recognizes *orphans*: nodes that a recipe has deleted, but that a restored backup has brought
+//! back.
 //!
 //! Suppose that a backup is taken while this client holds `/lock`. The client releases the lock,
 //! and an operator then restores the backup. The lock's node is back and its session is alive, but
 //! no guard will delete it. Clients are not told of a restore, and a single server does not even
-//! begin a new epoch. So once recipes have released nodes, each reconnect starts a search.
+//! begin a new epoch. So once recipes have released nodes, each reconnect starts a search that
+//! deletes orphans.
 //!
-//! The search must spare the program's own nodes, and those of a process whose session this client
-//! has resumed. So recipes mark their nodes. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends
-//! with a *tag*: a hash of `/lock` under this client's secret key. That takes no memory per
-//! released node. A work queue puts such a GUID in the node's data instead.
+//! The search must spare nodes that the program has created directly. If this client has resumed
+//! another process's session, it must spare that process's nodes too. So recipes mark their nodes.
+//! In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of `/lock` under this
+//! client's secret key. The client thus need not remember each node. A work queue puts such a GUID
+//! in the node's data instead.
 //!
 //! For nodes without a GUID, the client remembers the path or prefix, and a range of `czxid`s. It
 //! keeps those and the key in its [`NodeLedger`].

@@ -47,7 +47,8 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
     let tree = pair.watch(&recursive("/a"), '2', "tree");
     answer_expecting_recursive_mode_last(&mut pair);
     assert_both_watches_report_children(&mut pair);
-    // Unreadable children cause no events in recursive mode, but they do raise `cversion`.
+    // A child that the session may not read causes no events in recursive mode. To notice it, the
+    // session reads the `cversion` of `/a`.
     assert_eq!(pair.take_ops(), [OpCode::Exists], "the session checks for unreadable children");
 
     unwatch(&mut pair, tree).unwrap();
@@ -108,8 +109,9 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     set_watch(&mut pair, &recursive("/a"), "tree");
     set_watch(&mut pair, &persistent("/a"), "node");
 
-    // The session derives a `NodeChildrenChanged` from the first event. The second is what any
-    // one-shot child watch on `/a` would add for the same change, so the session must drop it.
+    // The session derives a `NodeChildrenChanged` from the first event. The server sends the second
+    // event if `/a` also has a one-shot child watch. It reports the same change, so "node" must not
+    // get it.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 

@@ -63,7 +63,7 @@ impl Seen {
     }
 }
 
-/// Returns whether a node has data. The checks treat an empty node as missing, as maps do.
+/// Returns whether a node has data. Maps treat an empty node as absent.
 fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }
@@ -90,7 +90,7 @@ impl Task {
             self.count("seen");
             require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
         } else if seen.value.is_some() {
-            // It may differ from `previous.value`, because a subscriber can skip views.
+            // The older value need not be `previous.value`: a subscriber can skip views.
             self.count("seen rejected, with an older value");
         } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view may forget its last valid value only if the node was absent in between.

@@ -6,8 +6,8 @@
 //! A newer server also lacks persistent watches if it uses `WatchManagerOptimized`. It answers
 //! `addWatch` and `setWatches2` with `MarshallingError`.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. Watch events begin with the tag of their watch.
+//! Through a [`Pair`], each test plays both the application and the server. Requests are tagged
+//! with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 
 use super::on_server_before_3_5;
 use crate::session::support::*;
