@@ -7,8 +7,8 @@
 //! then learns from `take_client_to_drive` which client has work to do. It drives that client, and
 //! so writes the request and reads the reply.
 //!
-//! The background thread may not know of that request. So a thread that takes a client but does not
-//! drive it must call `notify`, which makes another thread send the request.
+//! The background thread may not know of that request. So if the waiting thread does not drive the
+//! client, it must call `notify`, which makes another thread send the request.
 
 use std::{
     fmt,
@@ -170,8 +170,8 @@ impl Parker {
         self.driven_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drives a client until this thread is woken or the time is up. Returns earlier if other
-    /// replies are outstanding too; another thread then drives.
+    /// Drives a client until this thread is woken or the time is up. Unless exactly one reply is
+    /// outstanding, it returns early, and leaves the IO to another thread.
     fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
         *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());

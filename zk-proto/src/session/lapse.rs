@@ -6,7 +6,8 @@
 //! safety margin of 5 s. Guards then lapse at 25 s (`valid_until`).
 //!
 //! A very large margin would make guards lapse between two heartbeats of a healthy connection. So
-//! while the session is connected, they last at least half the timeout (`lapses_at`).
+//! while the session is connected, they last at least half the timeout (`lapses_at`). After a
+//! disconnect, the session is really at risk, so the whole margin applies.
 
 use super::Session;
 #[cfg(feature = "recipes")]
@@ -37,7 +38,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the `valid_until` that `State::Suspended` has announced, or else the current one.
     ///
     /// During a reconnect, the handshake extends `valid_until` while the state is still
-    /// `Suspended`. Guards lapse at the announced time nevertheless, so their getters must use it.
+    /// `Suspended`. A background task still ends each guard at the announced time, so a guard must
+    /// report that time to its holder.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {

@@ -67,10 +67,11 @@ fn both_spellings_mean_the_same_however_they_were_saved() {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
         // A Java trust store implies `accept_common_name`, and `parsed` records that in a private
-        // flag. TOML does not set the flag, so clear it by overriding the value.
+        // flag. TOML does not set the flag, so the two would differ. Overriding
+        // `accept_common_name` clears the flag.
         //
-        // That override would also turn the name check back on. So `explicit` sets both values, and
-        // the assertion above checks the parsed ones.
+        // That override also drops the conflicting `dangerous_without_name_check`, so `explicit`
+        // sets both. The assertion above has checked their parsed values.
         let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
         assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
     }

@@ -1,7 +1,7 @@
 //! Tests that clients spread evenly over the servers again after the server list has changed.
 //!
 //! For example, when three servers are added to six, a third of the clients should move to them.
-//! Each client decides that at random. Servers that are in both lists are called *kept*.
+//! Each client decides at random whether to move. Servers that are in both lists are called *kept*.
 //!
 //! `hosts(0..3)` is the list of the servers h0, h1 and h2.
 

@@ -3,8 +3,8 @@
 //! Suppose that the connection breaks before the reply to a `create`. The call takes these steps:
 //!
 //! 1. It resends the create, in the same session, until a server answers.
-//! 2. If the resend fails, it [checks](super::check) the node. `NodeExists` may only mean that the
-//!    first attempt was applied.
+//! 2. If the resend fails, it [checks](super::check) the node. After `NodeExists`, the node may be
+//!    the one that the first attempt has created.
 //! 3. If the old server has stalled, the call waits. That server may still deliver the first
 //!    attempt, as a [*late write*](crate::recipes::support::lost_write). Without the wait, the
 //!    caller could delete the node, and the late write would create it again.
@@ -254,12 +254,13 @@ impl<'a> RetriedCall<'a> {
 
     /// Returns whether a call whose resend has failed need not wait for a late write.
     ///
-    /// Suppose that a `set_data` expects version 4 and was lost once. The node now has its data and
-    /// version 5. A late write would still expect version 4, and fail, so the call need not wait.
-    /// For a `set_data` without an expected version, `is_applied` is always false.
+    /// Suppose that a `set_data` expects version 4 and was lost once. The node now has the new data
+    /// and version 5. A late write would still expect version 4, and fail, so the call need not
+    /// wait. For a `set_data` without an expected version, `is_applied` is always false.
     ///
     /// A late create or delete could still succeed, once the program has deleted or recreated the
-    /// node. So those always wait.
+    /// node. So those always wait, as does a write that may have caused several disconnects.
+    /// Waiting is always safe.
     fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {
         is_applied && self.op == OpCode::SetData && disconnects == 1
     }

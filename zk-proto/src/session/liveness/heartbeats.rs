@@ -2,17 +2,18 @@
 //!
 //! Heartbeats keep an idle session alive. But only the leader expires sessions, and a follower that
 //! is cut off from it still answers reads and heartbeats for `syncLimit` ticks. So a client with
-//! guards, such as held locks, also sends a `sync` periodically. Such a follower cannot answer it,
-//! nor any later request, because replies keep their order.
+//! guards, such as held locks, also sends a `sync` periodically. A cut-off follower cannot answer
+//! it, nor any later request, because replies keep their order.
 
 use super::{Liveness, ProofRule};
 use crate::Instant;
 
-/// Guards count as lost a *margin* before the session can expire: by default 3 s of a 12 s timeout.
+/// Guards count as lost some time before the session can expire. By default, this *margin* is a
+/// quarter of the session timeout.
 ///
 /// A follower may answer a heartbeat, and fail before it reports that to the leader. The leader
 /// then counts the timeout from the previous heartbeat. So heartbeats must be at most one margin
-/// apart, which is a quarter of the timeout. The Java client's third would be too long.
+/// apart. The Java client's interval, a third of the timeout, would be too long.
 pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
 /// The client can be sure only that its last answered `sync` reached the leader. The follower may

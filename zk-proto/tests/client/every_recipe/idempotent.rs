@@ -159,8 +159,9 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
 
 #[test]
 fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
-    // The new node has a child, or another version, so the server refuses the resend. The node is
-    // newer than the call, so the client cannot tell whether the original deleted the old node.
+    // The other client recreates `/a` before the resend. The new node has a child, or another
+    // version, so the server refuses the resend. The node is newer than the call, so the client
+    // cannot tell whether the original deleted the old node.
     for extra_op in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
         run(async |env| {
             env.client.create("/a", b"").await.unwrap();
@@ -209,7 +210,8 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         is_transient: bool,
     }
     let cases = [
-        // The call times out during the stalled handshake, before it can resend.
+        // The stalled server also holds back the next handshake, so the call times out before it
+        // can resend.
         Case {
             loss: Lost::RequestUntilStallEnds,
             expected: Error::TimedOut { sent: Sent::Perhaps },
@@ -244,8 +246,8 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
                 let write = env.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
 
                 let took = timed(&env, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
-                // Leave time for a stray resend. Each write meets one fault, so faults count
-                // writes.
+                // Leave time for a stray resend. Every `setData` triggers one fault, so the number
+                // of faults is the number of writes.
                 env.sleep_ms(30_000).await;
 
                 assert!(took <= 5 * SECOND);

@@ -202,6 +202,9 @@ impl Stream {
 
     /// Checks that the watch has reported all changes up to `seen`, except those that the
     /// application has read. Checks nothing during a resync.
+    ///
+    /// `seen` is the run's last zxid, or comes from a reply: a server must send an event before any
+    /// reply that shows the change.
     pub(super) fn check_reported_up_to(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
         self.load_changes(oracle);
         let Some(read_zxid) = self.read_zxid else { return Ok(()) };

@@ -3,10 +3,10 @@
 //! `mv /a /b` copies the tree and deletes the source, in one transaction if that fits into a
 //! request. Just before it deletes a node, it checks with `exists` that the node has not changed.
 //!
-//! Suppose that another client changes `/a/q` after that check. New data makes the delete fail,
-//! because the delete names a data version. But a new ACL does not stop it. That change is lost,
-//! and `mv` must report the loss. The same can happen if the node is recreated, or if its counter
-//! for sequential children advances.
+//! Suppose that another client changes `/a/q` after that check. If it sets the data, the delete
+//! fails with `BadVersion`. But if it sets the ACL, the delete succeeds. The new ACL is lost, and
+//! `mv` must report the loss. The same can happen if the node is recreated, or if its counter for
+//! sequential children advances.
 
 use zk_blocking::acl::Perms;
 

@@ -101,7 +101,7 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         (&*format!("import /b {backup}"), "a second run with --overwrite finishes"),
         // The size limit keeps the move from fitting into one atomic transaction.
         ("--max-size 1k mv /a /b", "the move is unfinished"),
-        // `zk` counts only confirmed writes, and gets no reply. The tree has `/a` and 30 children.
+        // `zk` gets no reply, so it counts no node as written. The tree has `/a` and 30 children.
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
         ("rm -r /a", "the rest of /a may be left"),
         ("rm /a/000 /a/001", "up to 2 were not"),

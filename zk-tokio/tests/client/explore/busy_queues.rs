@@ -203,8 +203,8 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
     let ordered = measure(plain_in_order, Load { sessions: 20, tasks_per_session: 1, items: 100 }).await;
     let at_random = measure(plain_among_8, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
-    // A take is a read and a delete. In order, all 20 sessions compete for the same item, so each
-    // item costs up to 20 * 2 requests.
+    // A take is a read and a delete. Without `among`, all 20 sessions compete for the same item, so
+    // each item costs up to 20 * 2 requests.
     assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 2.0, "{one:?}");
     assert!(
         ordered.items_per_round_trip >= one.items_per_round_trip
@@ -220,8 +220,8 @@ async fn more_tasks_of_one_client_get_more_done() {
     let consumers = measure(plain_in_order, Load { sessions: 1, tasks_per_session: 20, items: 700 }).await;
     let workers = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 20, items: 400 }).await;
 
-    // A single task reaches 0.5. So 10 means that the plain consumers never compete for an item.
-    // The workers' lower figure is measured.
+    // One task takes 0.5 items per round trip. So 20 plain consumers reach 10 only if they never
+    // compete for an item.
     assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 2.0, "{consumers:?}");
     assert!(workers.items_per_round_trip >= 2.0 && workers.is_ordered, "{workers:?}");
 }
@@ -281,8 +281,8 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     cluster.delay_replies(ROUND_TRIP);
     // Both workers compete for item 0, and the loser gets item 1. Having lost once, it will send
     // several claims at a time, say for items 2 and 3. Only one can succeed, because each also
-    // creates the same temporary *marker* node. Normally that is the claim for item 2. But if the
-    // server throttles it, item 3 could overtake.
+    // creates the same temporary *marker* node. Normally the claim for item 2 wins. But if the
+    // server throttles that claim, item 3 could overtake.
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     // Either worker may be the loser, so test both.

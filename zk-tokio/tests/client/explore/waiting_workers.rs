@@ -181,8 +181,9 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
 /// An ack deletes an item, which fires the worker's own watch. The worker lists the queue, finds
 /// nothing to claim, and increases its back-off.
 ///
-/// That must not delay the next item. A worker that has never lost a claim backs off before it
-/// waits for the next event, not after the event. So the back-off is over when the item arrives.
+/// That must not delay the next item. Competing workers back off after a watch event. But this
+/// worker has never lost a claim, so it backs off first, and then waits for the event. The back-off
+/// is thus over when the item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -210,7 +211,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
     let mut longest = Duration::ZERO;
 
     // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
-    // starts. Meanwhile, items sample the latency about every 200 ms, which makes 24 per step.
+    // starts. In each 5 s, the producer puts 24 items to sample the latency.
     for old in fleet.add_workers(10, Worker::INSTANT_JOBS).await {
         longest = longest.max(fleet.put_and_measure_latency(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());

@@ -19,7 +19,7 @@ pub(super) struct ReadTable {
     hash_key: HashKey,
     /// The indices of `slots`, by the hashes of their paths.
     indices: Table,
-    /// The indices in the order in which to request them. Their slots are always occupied.
+    /// The slot indices of the queued reads, in sending order. These slots are always occupied.
     queue: VecDeque<u32>,
 }
 

@@ -24,8 +24,8 @@ impl LateWriteTracker {
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
         // `self.0` marks when the write began. Only a stall since then can have delayed it.
         let Some(stall) = client.stall_since(self.0) else { return false };
-        // The client can only estimate when a stall ends. Take the earlier of its two estimates,
-        // because other clients may be waiting too, for example for a lock's node to be deleted.
+        // The client can only estimate when a stall ends. `usual_end` is a short estimate, because
+        // this wait may block other clients, for example by delaying a lock's release.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;

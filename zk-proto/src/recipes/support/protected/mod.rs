@@ -110,8 +110,8 @@ struct Creator<'a> {
     spec: &'a NodeSpec<'a>,
     /// The requested path: `<parent>/<prefix>`.
     path: &'a str,
-    /// Records whether the parent was missing. Cleans it up if it gets no child, because servers
-    /// delete only containers that have had one.
+    /// Records whether the parent was missing. If so, and the create fails, it cleans up the new
+    /// parent: servers delete only containers that have had a child.
     container: UnusedContainer<'a>,
 }
 
@@ -122,8 +122,8 @@ impl Creator<'_> {
             || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // If the create succeeds, `tracker` tells whether a lost copy of it can still arrive. If it
-        // fails, dropping `guard` cleans up.
+        // If the create succeeds, `tracker` tells whether a lost copy of it can still arrive. If
+        // the create fails, dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.

@@ -44,8 +44,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) in_flight: VecDeque<Entry<T>>,
     /// Decides how many requests may be in flight.
     pub(crate) window: Window,
-    /// Keeps writes apart from operations that the server may not support, because those can cause
-    /// a disconnect.
+    /// Keeps writes from being in flight together with an operation that the server may not
+    /// support. Such an operation can cause a disconnect.
     pub(crate) gate: Gate,
     /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
     /// others.
@@ -87,7 +87,7 @@ pub(in crate::session) struct Ready<T> {
     /// The operations that the server does not support, or seems not to support.
     pub(crate) unsupported: OpSet,
     /// The operations that the server has refused as unknown on this link, and all others from the
-    /// same or a later ZooKeeper release. It cannot have applied them, so a resend is safe.
+    /// same or a later ZooKeeper release. The server cannot have applied them, so a resend is safe.
     pub(crate) refused_ops: OpSet,
 
     // Moving to another server.

@@ -8,8 +8,8 @@
 //! reads from `submit_small`, bundled or not. A request from `Pair::submit` fails with `Lost` if it
 //! is in flight at a disconnect.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. The session timeout is 30 s.
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`,
+//! `a: Ok` means that the request tagged `a` has succeeded. The session timeout is 30 s.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -334,7 +334,8 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
 
     pair.reconnect();
 
-    // `c` and `w` have no `resend`. `d` has, because its size is declared. `e` was never sent.
+    // `c` and `w` come from `Pair::submit`, so they fail. `d` comes from `submit_small`, so it is
+    // resent. `e` was never sent.
     assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let sent = pair.take_requests();
     assert_eq!(abbreviate(&sent), ["a", "b", "d", "e"]);

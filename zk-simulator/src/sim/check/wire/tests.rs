@@ -211,8 +211,8 @@ fn replies_must_agree_with_the_committed_history() {
 
 #[test]
 fn the_reply_to_a_write_must_name_its_transaction() {
-    // Zxid 2 creates `/a`, and there is no zxid 3. The checker compares only the path, so it
-    // accepts that create as the transaction of a delete.
+    // The reply's zxid must belong to a write of `/a`, of any kind. Zxid 2 creates `/a`, so it
+    // passes even for a delete. There is no zxid 3.
     for (zxid, is_valid) in [(2, true), (3, false)] {
         let mut harness = Harness::connected();
         harness.checker.oracle = Oracle::with_history("+/b +/a");

@@ -84,8 +84,9 @@ impl Workload for WorkQueues {
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
         // With `take_in_bursts`, consumers let items pile up, and then all take at once. This tests
-        // an optimization: a consumer that has lost a race tries several entries at a time.
-        // `max_claims` turns that optimization off, so such runs need no bursts.
+        // an optimization: a consumer that has lost a race tries several entries at a time, and a
+        // *marker* node ensures that it gets only one. Runs with `max_claims` have that
+        // optimization turned off, so they need no bursts.
         let clients = Clients { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
         let history = RefCell::default();
         let unsettled = Registry::default();
@@ -139,8 +140,8 @@ impl Script for WorkScript {
         let states = worker.client.states();
         worker.spawn(async move { shared.clients.record_sessions(number, states).await });
         for (queue_index, paths) in worker.shared.paths.iter().enumerate() {
-            // Servers delete empty containers and takes recreate them, which would keep the run
-            // from coming to rest.
+            // Servers delete empty containers, and consumers recreate them. That cycle would keep
+            // the run from coming to rest.
             for container in [&paths.entries, &paths.claims] {
                 worker.spawn(worker.task.clone().prevent_container_deletion(container.clone()));
             }
