@@ -5,9 +5,9 @@
 //! until the session ends. So after each reconnect, a background task searches for orphans and
 //! deletes them. The ledger tells that task where to look, and which nodes to leave alone.
 //!
-//! Most nodes of recipes have a *tagged name*: it contains a GUID that ends with a keyed hash of
-//! the parent's path. The task recognizes them by that tag. For other nodes, such as those that the
-//! program names, the ledger records the path and when they were created.
+//! Most recipes put a GUID in their nodes' names. It ends with a *tag*, a keyed hash of the
+//! parent's path, by which the task recognizes these nodes. Other names have no tag, such as those
+//! that the program chooses. The ledger records where and at which zxids those nodes were created.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,12 +22,12 @@ use super::{
 };
 use crate::{SessionId, Zxid, hash::HashKey};
 
-/// How many places the ledger remembers. It forgets the one that was used longest ago, and then no
-/// longer finds orphans there.
+/// How many entries `NodeLedger::places` keeps. The least recently used entry is dropped, and the
+/// search then misses the orphans at its path.
 const MAX_PLACES: usize = 1024;
 
 /// The search for orphans lists the children of up to this many parents. If there are more, it
-/// lists all ephemeral nodes of the session instead. Two are enough for one semaphore.
+/// lists all ephemeral nodes of the session instead. One semaphore uses two parents.
 const MAX_PARENTS: usize = 2;
 
 /// Where recipes have released nodes, and so where the search for orphans must look.
@@ -88,8 +88,8 @@ impl fmt::Debug for NodeLedger {
 impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
-        // A recipe records a single node only when it releases it, so the node may become an orphan
-        // from now on. Recipes record the other kinds while their nodes are still in use.
+        // A recipe adds a `Place::Node` when it releases the node, so the search must now look for
+        // that node. Recipes add the other variants while their nodes are still in use.
         if matches!(place, Place::Node(_)) {
             self.released = Released::Anywhere;
         }

@@ -49,8 +49,8 @@ fn a_holder_sends_no_unsupported_request_to_an_old_server() {
             // The only released node. Listing `/lock` is enough to look for it.
             lock.acquire().await.unwrap().release().await.unwrap();
             let guard = lock.acquire().await.unwrap();
-            // If held nodes counted, these two would meet both conditions: they bring the number of
-            // parents to three, and the prefix `job_` replaces the tag.
+            // Releasing these two would make the client use `getEphemerals`: they bring the number
+            // of parents to three, and the prefix `job_` replaces the tag.
             let _lease = Semaphore::new(&env.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
             let _named =
                 Lock::new(&env.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();

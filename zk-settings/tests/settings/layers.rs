@@ -4,8 +4,8 @@
 //! CA file must remain. `higher.or(lower)` merges two layers. `resolve` then reads the Java
 //! properties and the JAAS file that the result names.
 //!
-//! Each imported constant, such as `CA`, is a [`Setting`] or a list of them. It spells the same
-//! setting as TOML, as an environment variable and as a Java property.
+//! Each imported constant, such as `CA`, is a [`Setting`] or a list of them. A `Setting` has up to
+//! three spellings: as TOML, as an environment variable and as a Java property.
 
 use zk_settings::{Settings, SettingsError};
 
@@ -78,8 +78,8 @@ fn resolve_layers(
     Some(merged.resolve().map(with_explicit_tls_flag))
 }
 
-/// Sets `tls.enabled` if another TLS setting implies it. `or` does that as a side effect, so
-/// unmerged settings need it too before they are compared with merged ones.
+/// Sets `tls.enabled` if another TLS setting implies it. Every merge sets that flag, so unmerged
+/// settings would otherwise differ from equivalent merged ones.
 fn with_explicit_tls_flag(settings: Settings) -> Settings {
     settings.or(Settings::default())
 }
@@ -138,8 +138,8 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         // `only_a_higher_switch_turns_protection_off` tests `SASL_OFF` over a login.
         (JAAS, SASL_OFF),
         (SASL_OFF, SASL_ON),
-        // Configuring the name check turns it back on. In the other order, the lower
-        // `accept_common_name` stays set.
+        // Setting `accept_common_name` turns the name check back on. The reverse pairs would leave
+        // a trace: a higher `NO_NAME_CHECK` does not clear `accept_common_name`.
         (COMMON_NAME, NO_NAME_CHECK),
         (NO_COMMON_NAME, NO_NAME_CHECK),
     ];

@@ -3,8 +3,8 @@
 //! The barrier is open while its child `ready` exists. That time is a *round*, identified by the
 //! `czxid` of `ready`. The last member to leave closes the barrier by deleting `ready`.
 //!
-//! As in ZooKeeper's recipe, the member with the lowest name leaves last. Of `a`, `b` and `c`, the
-//! last two delete their nodes and watch that of `a`. When both are gone, `a` closes the barrier.
+//! As in ZooKeeper's recipe, the member with the lowest name leaves last. So `b` and `c` delete
+//! their nodes, and watch that of `a`. When both have left, `a` closes the barrier.
 
 use super::{
     DoubleBarrier, is_conflict,
@@ -172,7 +172,7 @@ impl DoubleBarrierGuard {
     }
 
     /// Deletes the member's own node and `ready` in one transaction. Fails unless the barrier's
-    /// node still has `version`, which changes when a member opens or closes it, or enters late.
+    /// node still has `version`. Opening, closing or joining an open barrier raises that version.
     async fn close_barrier(&mut self, names: &Children, version: i32) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);

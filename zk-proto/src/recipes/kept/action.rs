@@ -1,5 +1,5 @@
-//! Decides from a node's `Stat` what to do next for a [`KeptNode`](super::KeptNode), a node that
-//! the client keeps in existence with the data that the program has set.
+//! Decides the next step for a [`KeptNode`](super::KeptNode), from the node's `Stat`. The client
+//! recreates such a node if it is deleted, and keeps its data as the program has set it.
 //!
 //! The client numbers that data locally: each new value is a new *generation*. Suppose that the
 //! client wrote generation 1, and the program has now set generation 2. If the node's `mzxid` is

@@ -45,15 +45,16 @@ pub(super) fn wake_waiting_acquires(client: &Client) {
     client.shared_value::<WaitingAcquires>().0.wake_by_ref();
 }
 
-/// Logs the warning if a guard that has been in doubt still keeps its node one session timeout
-/// after the client is connected again.
+/// Waits until a guard has been in doubt and the client is connected again. Logs the warning if
+/// that guard still has its node one session timeout later.
 async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     loop {
         let guard = wait_for_possible_blocker(client, parent).await;
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        // `connection` is `None` while the client is disconnected or its server is read-only.
+        // Only the session's snapshot matters here. Its `connection` is `None` while the client is
+        // disconnected or its server is read-only.
         let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
@@ -98,7 +99,7 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
 /// Returns whether the guard's node may still exist, and will stay until the program acts.
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
-    // A loss that is only presumed, after a long outage, may leave the node in place.
+    // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
     // The program has allowed the client to delete the node, or the delete has already begun.
     let is_given_up = shared.is_abandoned || shared.deleter.is_some();

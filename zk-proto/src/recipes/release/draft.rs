@@ -38,8 +38,8 @@ use crate::{
     request::{Delete, Op, SetData, Version},
 };
 
-/// The version of a draft's node when it is created. Flagging the draft for deletion raises the
-/// version. Each later transaction expects this one, and so fails on a flagged draft.
+/// The version of a draft's node when it is created. The writer's later transactions expect version
+/// 0. Flagging the draft for deletion raises the version, and so makes them fail.
 const UNFLAGGED_VERSION: Version = Version::Exactly(0);
 
 /// A release that this client is writing. Dropping it deletes the marker.
@@ -100,7 +100,7 @@ impl<'a> Draft<'a> {
             WriteAttempt::Conflict => return Ok(DraftAttempt { result, unpublished: Some(self) }),
             // The transaction has deleted the marker, so its guard has nothing left to do.
             WriteAttempt::Applied(()) => self.marker.forget(),
-            // Dropping the draft deletes its marker, so that it can be flagged if it is incomplete.
+            // Dropping `self` deletes the marker. Other clients can then flag an incomplete draft.
             WriteAttempt::Retry | WriteAttempt::TimedOut | WriteAttempt::Unknown => {}
         }
         Ok(DraftAttempt { result, unpublished: None })
@@ -127,8 +127,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Sends `ops` as one transaction. `created_path` is one of the nodes that they create: after a
-    /// lost reply, its existence shows that the transaction was applied.
+    /// Sends `ops` as one transaction, in the marker's session. `created_path` is a node that they
+    /// create. After a lost reply, its existence shows that the transaction was applied.
     async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
         let client = &self.store.client;
         let session = self.marker.session();

@@ -1,9 +1,9 @@
 //! Flags a release (one version of a configuration) for deletion.
 //!
-//! Deleting a release takes several requests. Meanwhile another client could roll back to it, by
-//! writing its name to the *pointer* node. So the release's state is first set to `Leaving`, which
-//! forbids that. This transaction fails if the release or the pointer has changed since it was
-//! read, or if a client is still writing the release.
+//! A *pointer* node names the current release. Deleting an old release takes several requests, and
+//! meanwhile another client could set the pointer back to it. To forbid that, a transaction first
+//! sets the release's state to `Leaving`. That transaction fails if the release or the pointer has
+//! changed since it was read, or if a client is still writing the release.
 
 use super::{layout::ReleaseState, store::Store};
 use crate::{
@@ -38,8 +38,8 @@ impl Store {
         let leaving = SetData { path: &release, data: ReleaseState::Leaving.encode().into(), version: exactly(node) };
         let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
         if is_draft {
-            // The release is incomplete. While its writer is alive, it has an ephemeral node at
-            // `marker`. A multi cannot check that a node is absent, so create and delete it.
+            // The release is incomplete. A live writer has an ephemeral node at `marker`. A multi
+            // cannot check that a node is absent, so create that node and delete it again.
             ops.push(self.create_op(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
             ops.push(Op::Delete(Delete { path: &marker, version: Version::Any }));
         }

@@ -5,8 +5,8 @@ use crate::{Zxid, record::Stat};
 /// The fields of a `Stat` that only creating a node or setting its data changes.
 ///
 /// Revisions have no order, because servers that were restored from a backup show older states
-/// again. Zxids can even repeat, after all servers were emptied or a single server was restored.
-/// That is why a revision includes `ctime` and `mtime`.
+/// again. Zxids can even repeat, after all servers were emptied or a standalone server was
+/// restored. That is why a revision includes `ctime` and `mtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Revision {
     czxid: Zxid,

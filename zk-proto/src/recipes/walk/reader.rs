@@ -24,8 +24,8 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// Up to this `small_nodes` size, the walk gets a `Stat` from a batched `getData` and discards the
-/// data. Sending this much data costs a server about as much as one unbatched read.
+/// If the walk needs only a `Stat`, and `small_nodes` is at most this, it uses a batched `getData`.
+/// Sending this much unwanted data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
 /// A node is given up when its reads have failed this often in total with `Error::Lost`. The client
@@ -49,7 +49,7 @@ pub(super) struct Reader {
     pub(super) timeout: Option<Duration>,
     /// In the order in which they were sent, which is also that of the replies.
     in_flight: VecDeque<(NodeKey, Read, ReplyFuture)>,
-    /// Nodes whose `getACL` is not sent yet. Sent between two `getData`, it would split the batch.
+    /// Nodes whose `getACL` is postponed. A `getACL` between two `getData` would split their batch.
     acls_to_request: Vec<NodeKey>,
     /// Reads that will be resent after `backoff`.
     to_resend: Vec<(NodeKey, Read)>,
@@ -169,8 +169,7 @@ impl Reader {
         &mut self.nodes[key]
     }
 
-    /// Returns the size of the data that was received and not yet returned, and the expected size
-    /// of the data in flight.
+    /// Returns the size of the buffered data plus the expected size of the data in flight.
     pub(super) fn read_ahead_bytes(&self) -> usize {
         self.buffered_bytes + self.data_reads_in_flight * self.node_size_estimate
     }

@@ -25,8 +25,8 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Ends a request with its reply.
     ///
-    /// `zxid_before` is the last zxid seen before the reply. If the request has replaced a watch on
-    /// the server, the session restores that watch as of this zxid.
+    /// `zxid_before` is the last zxid seen before the reply. If a watch turns out to be missing on
+    /// the server, the session sends a `setWatches` with this zxid.
     // Inlined to avoid copying `entry`.
     #[inline(always)]
     pub(in crate::session) fn complete(
@@ -106,8 +106,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
         if entry.write_kind == WriteKind::WithReceipt && matches!(entry.owner, Owner::Caller { .. }) {
-            // The transaction also creates a *receipt*: a node that shows whether it was applied if
-            // its reply is lost. The reply is here, so that node may be deleted.
+            // The transaction also creates a *receipt* node, from which the caller can learn the
+            // outcome if the reply is lost. The reply has arrived, so the receipt may be deleted.
             self.handle_receipt_reply(header.err, body);
         }
     }

@@ -1,12 +1,12 @@
 //! Supplies the `NodeChildrenChanged` events that a persistent watch would lose before 3.9.
 //!
-//! Suppose that `/a` has a persistent and a recursive watch. Such a server keeps only the recursive
-//! one (ZOOKEEPER-4466), which gets no `NodeChildrenChanged`. So the session *derives* that event
-//! for `/a` from the creation or deletion of `/a/b`. But if the session may not read `/a/b`, the
-//! recursive watch reports neither.
+//! Suppose that `/a` has a persistent and a recursive watch. A server before 3.9 keeps only the
+//! recursive one (ZOOKEEPER-4466), which gets no `NodeChildrenChanged`. So the session *derives*
+//! that event for `/a` from the creation or deletion of `/a/b`. But the server reports those only
+//! if the session may read `/a/b`. The persistent watch needed only the permission to read `/a`.
 //!
-//! To notice those changes too, a [`ChildTracker`] keeps a one-shot child watch on `/a`. Each time
-//! that watch fires, the tracker:
+//! To notice unreadable children too, a [`ChildTracker`] keeps a one-shot child watch on `/a`. Each
+//! time that watch fires, the tracker:
 //!
 //! 1. sends `exists /a`;
 //! 2. checks the `cversion`. If it has risen by 3 but only 2 changes were reported, one was missed,

@@ -24,8 +24,8 @@ impl Simulation {
         // are recorded as `StallUp`, like any delay of requests.
         let is_server_stall = self.draw_extra_stall();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
-        // The fault draws from a fork of the generator, so the main generator does not depend on
-        // it. One kind of fault can then be switched off without reshuffling the others.
+        // The fault draws its random numbers from a fork, and leaves the main generator unchanged.
+        // One kind of fault can then be switched off without reshuffling the others.
         let fault_rng = self.rng.fork();
         let main_rng = std::mem::replace(&mut self.rng, fault_rng);
         if self.config.faults.contains(fault) && !self.is_at_fault_limit() {

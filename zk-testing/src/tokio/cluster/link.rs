@@ -132,8 +132,8 @@ impl Link {
 
     /// Holds back the server's output until the client has received nothing for `silence`.
     ///
-    /// The time counts from the last received bytes, as the client's read timeout does. Counting
-    /// from now could exceed that timeout.
+    /// The client's read timeout also counts from the last received bytes. If `silence` counted
+    /// from now, the total could exceed that timeout, and the client would disconnect.
     pub(super) fn slow_down(&mut self, silence: Duration) {
         self.slow_until = self.last_received + silence;
     }

@@ -26,7 +26,8 @@ impl Mirror {
             // list triggers another read of this node.
             return;
         }
-        // The node exists. If an earlier deletion is still waiting to be applied, cancel it.
+        // The cache delays removals while it reads new nodes. This node exists, so cancel any
+        // delayed removal of its path.
         self.removals.cancel(path);
 
         // Another `czxid` means that the node was recreated, so remove the old subtree first.
@@ -45,8 +46,8 @@ impl Mirror {
                 // A node that is filtered out is still stored, as the parent of its children.
                 let mut is_visible = self.scope.shows(path);
                 // If `/new` replaces `/old`, callers should see both changes at once. So a new node
-                // stays hidden while a removal waits. A recreated node is exempt, because hiding it
-                // would make a visible path disappear.
+                // stays hidden while a removal is delayed. A recreated node is exempt, because
+                // hiding it would make a visible path disappear.
                 if is_visible && !replaces_visible_node {
                     let waits_for_removals = self.removals.hide_if_waiting(path);
                     is_visible = !waits_for_removals;

@@ -36,7 +36,7 @@ pub(super) enum DeleteOutcome {
 }
 
 impl Store {
-    /// Deletes an entry, and creates no receipt node that would prove who deleted it.
+    /// Deletes an entry without creating a *receipt*, a node that records who has deleted it.
     pub(super) async fn delete_without_receipt(&self, session: SessionId, item: &Item) -> Result<DeleteOutcome, Error> {
         let send = || self.client.delete(item.path()).version(item.version()).in_session(session);
         // `with_late_write_tracker` runs `send`, and passes its result to the closure. The tracker

@@ -33,7 +33,7 @@ pub(super) enum Obstacle {
     /// There was no answer.
     Unreachable,
     Refused,
-    /// This stage timed out: the name lookup, or one after the TCP connect.
+    /// This stage timed out. It is the name lookup, or a stage after the TCP connect.
     Slow(Stage),
     /// The error itself says what failed.
     Error(Culprit),

@@ -23,8 +23,8 @@ use crate::{
 };
 
 impl<W: Clone> Registry<W> {
-    /// Patches queued requests that would replace a watch. Call it after replaying all watches,
-    /// and before sending any request.
+    /// Patches queued requests that would replace a watch. Call it on a new connection, after
+    /// replaying all watches (`setWatches`) and before sending any queued request.
     ///
     /// Only the last byte changes: a read ends with its watch flag, an `addWatch` with its mode.
     #[cold]
