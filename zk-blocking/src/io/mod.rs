@@ -42,8 +42,8 @@ const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
 
 /// What a driver shares with the loop that polls for it: events go in, and a deadline comes out.
 ///
-/// After any event, the loop polls the driver, which checks all its sockets. There is usually one,
-/// so all have the same token, and an event counts for all.
+/// A driver usually has one socket. So all its sockets share one mio token, and the driver checks
+/// them all after any event.
 #[derive(Debug)]
 pub(crate) struct Reactor {
     registry: Registry,
@@ -177,9 +177,9 @@ impl Connection {
 
     /// Returns how many bytes to read.
     ///
-    /// The size is normally capped, because `Socket::read` must zero the memory first. On Unix, it
-    /// skips the zeroing for reads above the cap, but may have to copy the buffer. So only large
-    /// frames are read that way.
+    /// `Socket::read` zeroes the memory first, so a read is normally capped at `SMALL_READ_BYTES`.
+    /// On Unix, a larger read skips the zeroing, but may copy the buffer instead. Only large frames
+    /// are read that way.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.

@@ -193,8 +193,8 @@ impl GuardedCommand {
     /// another client can get the lock. Warns if the session timeout is too short for that.
     ///
     /// With a 20 s session timeout, a disconnected client normally reports the loss 5 s before it
-    /// expects the session to expire. This *validity margin* is not spare time: a session can
-    /// expire earlier than expected if its server fails. So `--grace 2s` raises the margin to 7 s.
+    /// expects the session to expire. The command cannot count on this *validity margin*, because a
+    /// session can expire early if its server fails. So `--grace 2s` raises the margin to 7 s.
     pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         // A command that is left running, or is killed at once, has no grace period.

@@ -2,8 +2,9 @@
 //!
 //! For example, an instance registers as `/services/search/search-17`, with the same JSON as in
 //! Curator's discovery. Its client [recreates](super::KeptNode) that node whenever it is missing.
-//! Other clients [cache](super::ChildrenCache) the children of `/services/search`. They pick one by
-//! a [`Strategy`], and leave out those that are down. Begin reading at [`Discovery`].
+//! Other clients [cache](super::ChildrenCache) the children of `/services/search`. They skip
+//! instances that are down, and pick one of the rest by a [`Strategy`]. Begin reading at
+//! [`Discovery`].
 
 mod coercion;
 mod directory;

@@ -3,8 +3,9 @@
 //! The task writes the lock's status here. For example, it writes `Lost(Presumed)` when the session
 //! *lapses*: no server has answered for so long that the session may have expired.
 //!
-//! The lock's node may survive that, and the holder may still be working. So the guard records here
-//! how the program has reacted. That tells the task whether it may delete the node.
+//! The lock's node may survive that, and the holder may still be working. So the task deletes the
+//! node only once the program has given it up, for example by awaiting `lost`. That is recorded
+//! here too.
 
 use std::sync::{
     Arc,

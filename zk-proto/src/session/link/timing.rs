@@ -9,7 +9,7 @@ use crate::Config;
 /// The time that each server gets even if there are many, unless the session timeout is too short.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
-/// The minimum timeout in every fourth round: a dead name server delays a lookup by 5 s.
+/// The minimum timeout in the longest round: a dead name server delays a lookup by 5 s.
 const MIN_LONG_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// How long a server that has accepted the connection may be silent if its name has other
@@ -20,11 +20,11 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_DOUBLINGS: u32 = 10;
 
 /// Returns how long a link may take from dialling to being ready. `rounds` counts the rounds over
-/// all servers since a link was last ready.
+/// all servers since the last stable link.
 ///
-/// Every second round gives twice the time, and every fourth round four times, for slow servers.
-/// The other rounds stay short, so that dead servers do not delay the connection to one that has
-/// recovered.
+/// Successive rounds give an attempt 1, 2, 1 and 4 times the basic time, and then start over. The
+/// long rounds are for slow servers. The short ones keep dead servers from delaying the connection
+/// to one that has recovered.
 pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, rounds: usize) -> Duration {
     // After leaving a silent server, a session has a third of its timeout left. So one attempt gets
     // at most a quarter, in case the next server accepts and is silent too.

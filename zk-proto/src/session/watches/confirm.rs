@@ -9,8 +9,8 @@
 //!
 //! * The `getData /a` has omitted its watch flag, but the carrier is gone by the time of the reply.
 //! * Before 3.9, a new recursive watch on `/a` has replaced a child watch. A recursive watch gets
-//!   no child events, so it cannot be the carrier. Setting the child watch again does not replace
-//!   it, because the server keeps child watches in a separate table.
+//!   no child events, so it cannot be the carrier. Setting the child watch again leaves the
+//!   recursive watch working, because the server keeps child watches in a separate table.
 
 use alloc::sync::Arc;
 
@@ -64,13 +64,13 @@ impl<W: Clone> Registry<W> {
 
     /// Confirms the watch unless it is abandoned. Returns the kind that the server has set.
     ///
-    /// That is `kind`, with one exception. A carried persistent watch was requested as recursive,
-    /// so as not to replace its recursive carrier.
+    /// That is `kind`, with one exception. If a caller adds a persistent watch to a path that has a
+    /// recursive one, the session requests the recursive mode again, so as not to replace it.
     fn mark_answered(&mut self, id: WatchId, path: PathKey, kind: WatchKind) -> WatchKind {
         let mut kind_on_server = kind;
         self.change(id, path, |watch| {
             watch.kind = kind;
-            // Ask before the stage changes: a confirmed watch returns its own kind.
+            // Call this first: once the watch is confirmed, `requested_kind` just returns `kind`.
             kind_on_server = watch.requested_kind();
             if watch.stage != Stage::Abandoned {
                 watch.stage = Stage::Confirmed;
@@ -113,7 +113,7 @@ impl<W: Clone> Registry<W> {
         // The closure gives the new `carried` flag, or `None` to keep it. Pending watches are
         // skipped: their requests are already encoded, so their watch flags cannot change.
         self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
-            // Any persistent watch that carried it has been replaced too.
+            // A persistent watch may have carried the child watch, but has been replaced too.
             WatchKind::Child if replaced_child_watch => Some(false),
             _ if can_carry(KindSet::of(carrier), kind) => Some(true),
             _ => None,

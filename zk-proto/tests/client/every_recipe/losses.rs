@@ -1,4 +1,4 @@
-//! A holder learns in time that it has lost its guard, and asking has no side effects.
+//! A holder learns in time that it has lost its guard, and checking for that has no side effects.
 //!
 //! A [`Query`] is a method that reports whether a guard is still held, such as `status` or `lost`.
 //! For example, a lock holder calls `status` throughout an outage. That must report the loss before
@@ -25,7 +25,7 @@ enum Cause {
     Outage,
     BlockedDriver,
     /// A holder confirms its session with a periodic `sync`. If the server throttles each one, the
-    /// guard runs out although the client stays connected.
+    /// guard is lost although the client stays connected.
     ThrottledSyncs,
     Removed,
     Expired,

@@ -19,8 +19,7 @@ const SECOND: Time = 1_000_000_000;
 /// Adds something to a history.
 type Step = Box<dyn FnOnce(&mut History)>;
 
-/// An operation of a session, which has the same number as its client. It begins and ends at these
-/// seconds.
+/// An operation that runs during `seconds`. `session` is also the id of its client.
 fn op(id: OpId, session: i64, seconds: Range<u64>, call: Call, outcome: Outcome) -> Step {
     let end = Some((seconds.end * SECOND, outcome));
     let op = Op { id, client_id: session.try_into().unwrap(), session, call, start_time: seconds.start * SECOND, end };
@@ -67,7 +66,7 @@ fn final_children(path: &'static str, names: &'static [&str]) -> Step {
     edit_final_state(move |state| state.children.insert(path.into(), names.iter().map(ToString::to_string).collect()))
 }
 
-/// The state of a node whose data the operation `value` has written.
+/// The state of a node. Its data, `value`, is the id of the operation that wrote it.
 fn revision(mzxid: i64, version: i32, value: OpId) -> NodeRevision {
     NodeRevision { czxid: 1, mzxid, version, value }
 }

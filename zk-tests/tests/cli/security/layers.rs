@@ -1,5 +1,5 @@
-//! Which security setting wins if `zk` gets several. For example, `--auth` overrides `ZK_AUTH`.
-//! Each source of settings is a *layer*. From highest to lowest:
+//! Tests which security setting wins if `zk` gets several. For example, `--auth` overrides
+//! `ZK_AUTH`. Each source of settings is a *layer*. From highest to lowest:
 //!
 //! 1. A line of `zk shell`, including a properties file that the line names.
 //! 2. The options of the process.
@@ -147,7 +147,7 @@ fn start_tls_server(name: &str) -> TlsServer {
 fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let tls = start_tls_server("layers");
     let (_server, plain) = in_memory();
-    // No option turns TLS off, so that layer has an unrelated option.
+    // No option turns TLS off. `--read-only` is a filler, so that this layer is not skipped.
     let tls_off = Setting {
         options: "--read-only".into(),
         variables: "ZK_TLS=false".into(),

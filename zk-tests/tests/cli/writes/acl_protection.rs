@@ -1,5 +1,5 @@
-//! Copying or importing a protected node must not expose its data. If the source is open or has no
-//! ACL, and a node loses its protection that way, `zk` must warn.
+//! Copying or importing a protected node must not expose its data. And `zk` must warn if a node
+//! loses its protection, for example because an open node overwrites it.
 //!
 //! Suppose that eve imports `/t` and `/t/a`, whose ACLs name only bob. With that ACL on `/t`, she
 //! could not create the child. So `zk` adds a *temporary entry* for eve to the ACL, and removes it
@@ -61,8 +61,8 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
 fn the_scheme_auth_means_only_the_credentials_of_the_command() {
     on_each_server("auth-scheme", |zk| {
         // The server expands `auth` to all identities of the session. Eve needs a temporary entry
-        // on bob's root to create `/a`. If `zk` added an identity of its own for that entry, the
-        // ACL of `/a` would name that identity too.
+        // on `/t` to create `/t/a`. If `zk` logged in with an extra identity for that entry, the
+        // ACL of `/t/a` would name that identity too.
         let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
         zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();

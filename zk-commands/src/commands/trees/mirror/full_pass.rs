@@ -71,7 +71,7 @@ impl MirroredTrees<'_> {
         changed_quotas.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
         checked.write(&self.totals)?;
         if self.args.follow {
-            // `--follow` keeps advancing counters, so it never creates the missing quotas.
+            // `--follow` keeps creating such temporary children, so it creates no missing quota.
             self.note_follow_limitations(missing_quotas.len());
             return Ok(());
         }

@@ -35,8 +35,8 @@ const MAX_REPLIES_PER_STEP: usize = 1024;
 pub(super) struct ReadInFlight {
     /// The mirror's record of what is being read.
     pending: PendingRead,
-    /// The connection that carried the read. Losing the read shows that this connection is down,
-    /// which matters only if it is still the current one.
+    /// The connection that carried the read. A read that was lost on an earlier connection does not
+    /// mean that the current one is down.
     connection_number: u32,
     future: Read,
     /// Whether an `exists` was sent in place of a quarantined read.

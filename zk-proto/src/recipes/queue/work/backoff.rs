@@ -85,9 +85,9 @@ impl IdleBackoff<'_> {
             change.await;
             self.sleep(client).await?;
         } else {
-            // This may be the only worker: its own ack also changes the queue and wakes it.
-            // Sleeping first limits how often it lists the queue. An item that arrives after the
-            // sleep is not delayed.
+            // There may be no other workers to spread out. Sleeping first still limits how often
+            // this worker lists the queue, but does not delay an item that arrives after the sleep.
+            // A lone worker can have a back-off, because its own acks wake it without a new item.
             self.sleep(client).await?;
             change.await;
         }

@@ -9,8 +9,8 @@ use crate::{
     client::{Client, Sleep},
 };
 
-/// The delays between the attempts of one task. They restart after a [success](Self::reset), and
-/// when no attempt has failed for as long as the longest delay.
+/// The delays between the attempts of one task. They restart from `first` after a
+/// [success](Self::reset), or after a period of more than `longest` without a failure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     first: Duration,

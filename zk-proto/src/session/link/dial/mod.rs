@@ -44,11 +44,10 @@ impl<T, W: Clone> Session<T, W> {
         self.round_began = self.now;
     }
 
-    /// Cancels a `srvr` probe that was started during the back-off. A probe has its own connection,
-    /// so it would block the dial in an IO loop that supports only one.
+    /// Cancels a diagnostic `srvr` command (a *probe*) that was started during the back-off. It has
+    /// its own connection, so it would block the dial in an IO loop that supports only one.
     ///
-    /// Only `IsServing` is safe to cancel, because it is purely diagnostic. The session needs the
-    /// answers to the other questions.
+    /// Probes for a server's read-only mode or last zxid continue: the session needs their answers.
     fn cancel_status_probe(&mut self) {
         self.probe.take_if(|probe| probe.question == Question::IsServing);
     }

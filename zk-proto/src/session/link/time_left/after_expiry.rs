@@ -1,4 +1,4 @@
-//! Limits connection attempts and back-offs once the session should have expired.
+//! Connection timeouts and back-offs for a session that has probably expired.
 //!
 //! The session may have survived if the ensemble was down: a restarted ensemble keeps it for one
 //! more session `timeout`. So a *round*, one attempt at each server, has to fit into that time.
@@ -25,9 +25,12 @@ pub(in crate::session) fn attempt_timeout(timeout: Duration, servers: usize, is_
     share.max(SHORTEST_ATTEMPT)
 }
 
+/// Caps the `ordinary` back-off, so that the next attempt or round starts in time.
 pub(in crate::session) fn backoff(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
         Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
+        // Wait for the rest of the interval between rounds. If the round has used it up, still wait
+        // briefly, so that clients do not all reconnect at once.
         Round::Over { took } => {
             ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }

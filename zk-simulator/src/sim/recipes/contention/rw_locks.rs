@@ -3,7 +3,7 @@
 //!
 //! [`AssumedHolds`] lists the clients that believe they hold a lock. Among those whose nodes still
 //! exist, a writer must be the only holder. Writers also write their fencing tokens to a node that
-//! the lock guards, even after a downgrade. `script` checks that those tokens never decrease.
+//! the lock guards, even after a downgrade. The tokens in that node must never decrease.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
