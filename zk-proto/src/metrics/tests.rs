@@ -52,7 +52,7 @@ fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
 
 /// A `CompactHistogram` is for rare events. Its counts grow slowly, so 32 bits are enough.
 #[test]
-fn a_slow_histogram_counts_like_a_full_size_one() {
+fn a_compact_histogram_counts_like_a_full_size_one() {
     let mut small = CompactHistogram::default();
     let mut large = Histogram::default();
     for nanos in [0, 1, 100_000, 100_001, 3_000_000, 10_000_000_000, u64::MAX] {
