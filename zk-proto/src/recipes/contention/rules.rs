@@ -1,7 +1,7 @@
 //! How locks, semaphores and elections name their nodes, and which nodes wait for which.
 //!
-//! Each holder or waiter, a *contender*, has a sequential node. A node *blocks* a later contender
-//! if that one may have to wait for it. For example, only writers' nodes block a reader.
+//! Each holder or waiter, a *contender*, has a sequential node. It waits only for earlier nodes
+//! that *block* it. In a read-write lock, for example, only writers' nodes block a reader.
 
 use super::Contender;
 use crate::{recipes::support::guid::Guid, request::Children};

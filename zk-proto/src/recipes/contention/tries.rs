@@ -1,8 +1,9 @@
 //! Limits how many nodes a client's concurrent `try_acquire` calls create.
 //!
 //! Such a call, a *try*, lists the lock's children, creates a node if the lock is free, and lists
-//! them again. If 100 tries start together, all find the lock free, but only one can get it. So
-//! only the first creates a node. The others report that the lock is busy.
+//! them again. If 100 tries start together, all find the lock free, but only one can get an
+//! exclusive lock. So only the first creates a node, and the others report that the lock is busy.
+//! Otherwise, each try would have to list the nodes of all earlier ones.
 
 use crate::{
     SessionId,

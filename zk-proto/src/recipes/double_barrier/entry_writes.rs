@@ -3,9 +3,9 @@
 //! The barrier is open while its child `ready` exists. A member first reads the `version` of the
 //! barrier's node and the `names` of its children. Both can change before the member writes.
 //!
-//! For example, `a` times out just as `b` opens the barrier. `b` also writes empty data to the
-//! barrier's node, which raises its version. `a` checks the old version when it deletes its own
-//! node, so that transaction fails, and `a` enters instead.
+//! For example, member `a` times out just as member `b` opens the barrier. Opening writes empty
+//! data to the barrier's node, to raise its version. `a` tries to delete its own node, in a
+//! transaction that checks the old version. That fails, so `a` enters after all.
 
 use super::{DoubleBarrier, state::members};
 use crate::{
@@ -28,7 +28,8 @@ impl DoubleBarrier {
         multi.create_with(create_ready).in_session(session).await.map(|_| ())
     }
 
-    /// Closes a barrier whose members have all gone without deleting `ready`.
+    /// Closes a barrier that is still open from its previous use (*round*): all those members have
+    /// gone without deleting `ready`.
     pub(super) async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
         let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
         multi.in_session(session).await.map(|_| ())

@@ -41,8 +41,8 @@ pub(super) struct GuardedNode {
 enum NodeName {
     Unique,
     /// A stalled server may deliver one of the holder's writes late. If the node were deleted by
-    /// then, the write could hit the next node at this path. So `try_remove` waits out any stall
-    /// since the `LateWriteTracker` began.
+    /// then, the write could hit the next node at this path. So `try_remove` waits until no such
+    /// write can arrive. The tracker knows when that is.
     Reusable(LateWriteTracker),
 }
 

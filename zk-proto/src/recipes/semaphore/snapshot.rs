@@ -1,4 +1,4 @@
-//! Reads and watches what decides whether a semaphore has room for another *lease* (permit).
+//! Reads and watches a semaphore's *leases* (permits) and their maximum, to see if there is room.
 //!
 //! Each lease is a node. With a maximum of 5 and three such nodes, there is room for two more. In
 //! this file, `own` means the lease nodes that the caller has already created.
@@ -31,7 +31,7 @@ pub(super) struct Snapshot {
 /// Watchers for everything that ends a wait for room: a change of the lease nodes, of the maximum,
 /// or of the caller's node in the lock that serializes acquires.
 pub(super) struct Watchers {
-    /// `None` if their parent is missing, in which case there is no release to wait for.
+    /// `None` if the parent of the lease nodes is missing. Then there is no release to wait for.
     leases: Option<CheckedWatcher>,
     /// `None` if the maximum is fixed.
     max: Option<CheckedWatcher>,

@@ -71,7 +71,7 @@ pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCaus
 
 fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
     match (obstacle, cause) {
-        // `Obstacle::Error` is an error that names what failed, so it has a cause of its own.
+        // This error itself says what failed, so it maps directly to a cause.
         (Obstacle::Error(error), _) => error.cause(server) == *cause,
         (Obstacle::Refused, LossCause::ServersDown)
         | (Obstacle::Unreachable, LossCause::NetworkLost | LossCause::ServerUnreachable { .. })

@@ -35,10 +35,10 @@ pub(super) struct PathRecord {
     start: u32,
     len: u32,
     pub(super) watches: Chain,
-    /// The server's watch lists that should have this path.
+    /// The server's watch lists (data, child, persistent, recursive) that should have this path.
     pub(super) on_server: ListSet,
-    /// The lists that may still have a watch, because the server has throttled its removal. No
-    /// caller can rely on these.
+    /// The lists for which the server has throttled a `removeWatches`. They may or may not still
+    /// have this path.
     pub(super) removal_throttled: ListSet,
     /// False while the record is on the free list.
     is_taken: bool,

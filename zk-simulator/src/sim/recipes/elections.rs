@@ -166,7 +166,8 @@ impl Script for Participants {
 }
 
 impl Participants {
-    /// Checks that each candidate has one node, that only the first leads, and observers agree.
+    /// Checks that each candidate has one node, that only the first leads, and observers agree. *At
+    /// rest* means that the run has settled. `oracle` holds all committed transactions.
     fn check_election_at_rest(&self, index: usize, oracle: &Oracle) -> Result<(), Violation> {
         let election = &ELECTIONS[index];
         let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));

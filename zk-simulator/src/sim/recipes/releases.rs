@@ -158,9 +158,9 @@ impl Publications {
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
         let Some(reported_at) = self.not_applied.borrow().get(&version.publication).copied() else { return Ok(()) };
-        // The write to the pointer is conditional on the node's ZooKeeper version. So once that has
-        // changed, the recipe can report that a lost write was not applied. But a recreated node
-        // starts again at version 0, so this sequence is allowed:
+        // The recipe sets the pointer with an expected `Stat::version`. Once the pointer's version
+        // has changed, a delayed write must fail, so the recipe reports it as not applied. But a
+        // recreated node starts again at version 0, so this sequence is allowed:
         //
         // 1. A stalled server holds back the write, and the call reports a failure.
         // 2. The pointer is deleted and recreated, and has the expected version again.

@@ -70,9 +70,9 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
             // `x` is what a server shows in place of the hash to a client without `ADMIN`.
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
-            // The new data is for bob alone, so the ACL must change first. That would keep this
-            // anonymous command from writing the data. With any credentials, it could add a
-            // temporary ACL entry for itself.
+            // Only bob may read the new data, so `zk` must set the ACL before the data. That would
+            // lock `zk` itself out. It could add a temporary ACL entry for itself, but has no
+            // credentials.
             Case {
                 last: with_acl("/mine", &[&full_access_for("bob")]),
                 code: exit::NO_AUTH,

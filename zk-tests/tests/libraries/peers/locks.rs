@@ -2,7 +2,7 @@
 //! on them.
 //!
 //! Each library names its lock nodes in its own way, its *layout*. Curator's names contain `lock-`,
-//! and kazoo's `__lock__`. A contender waits only for nodes whose names it recognizes.
+//! and kazoo's `__lock__`. So one library can overlook another's holder.
 //!
 //! A *peer* is a Curator or kazoo client in another process. `request("lock acquire /lock")` sends
 //! it a command and waits for the answer. `start_request` does not wait.
@@ -39,7 +39,7 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
     assert_eq!(curator.request("lock acquire /lock"), "held");
     let mut first = start_acquire(&one, LockLayout::Curator);
     first.assert_waiting();
-    // `kazoo` names the contender. The pattern `lock-` makes it recognize Curator's nodes.
+    // The last two words are kazoo's `identifier`, and an extra pattern for Curator's nodes.
     let second = kazoo.start_request("lock acquire /lock kazoo lock-");
     second.assert_waiting();
     let mut third = start_acquire(&two, LockLayout::GoZookeeper);

@@ -2,11 +2,11 @@
 //!
 //! Suppose that two tasks add 1 and 2 to a node that holds 10. If each made its own versioned
 //! `setData`, one would fail with `BadVersion`. Instead, both join the number's [`AdditionQueue`].
-//! A background task, the [`Writer`], stores 13, and replies 11 and 13.
+//! A background task, the [`Writer`], stores 13, and the two tasks get the results 11 and 13.
 //!
 //! This file is the caller's side: it queues an addition, and waits for the reply. A caller that
-//! times out or is dropped withdraws its addition. No caller writes for others, so a future that is
-//! not polled delays no other.
+//! times out or is dropped withdraws its addition. Only the background task writes, so a caller
+//! that stops polling its future does not delay the others.
 
 mod writer;
 

@@ -125,8 +125,8 @@ impl<C: ReleaseCodec> Follower<C> {
     fn pointer_to_read<'a>(&self, pointer: &'a NodeView) -> Option<&'a [u8]> {
         let shown = self.publisher.view();
         let has_pointer_changed = shown.revision != pointer.revision();
-        // `rejected` means that the last read gave no usable release. A stale pointer may be out of
-        // date, so the retry waits until the cache has confirmed it.
+        // `rejected` means that the last read gave no usable release. While the cached pointer is
+        // stale, it may name an outdated release, so the retry waits.
         let should_retry = shown.rejected.is_some() && !pointer.is_stale;
         let data: &[u8] = pointer.data()?;
         (has_pointer_changed || should_retry).then_some(data)

@@ -21,8 +21,8 @@ impl<T, W: Clone> Session<T, W> {
     /// the queued requests that concern only this link, or may depend on a lost write.
     pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
         let refused_ops = ready.refused_ops;
-        // A read that is lost on many links eventually fails, as the likely cause. But it is not
-        // blamed for a link that never replied, which may have been broken from the start.
+        // A read that was in flight during many disconnects probably causes them, and so fails. But
+        // a link that never replied may have been broken from the start, so the read is resent.
         let has_replied = ready.has_replied;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
@@ -44,11 +44,12 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
     /// Suppose that the program pipelines creates of `/a` and `/a/b`, and the first is lost. The
-    /// second must not be sent without it. So failing starts at the program's oldest lost or queued
-    /// write. Writes that allow a resend are exempt.
+    /// second must not be sent without it. So the result is the id of the program's oldest lost or
+    /// queued write. Writes that allow a resend are exempt.
     ///
-    /// A recipe's writes before that id are safe, because a recipe awaits the writes that it needs.
-    /// Its later writes fail too: a queue's `put` may announce `/a` to other clients.
+    /// A recipe awaits a write before it relies on it, so its writes before that id can still be
+    /// sent. Its writes after that id fail: the program may have called a queue's `put` to announce
+    /// `/a`.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -79,8 +80,9 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
-    // A request without a caller was either abandoned, or made by the session for this link. The
-    // send queue is sorted by id, and a prioritized request no longer has its own id.
+    // A request without a caller was either abandoned, or made by the session for this link. A
+    // prioritized request cannot return to its place in the send queue: that queue is sorted by id,
+    // and the request gave up its id to overtake others.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !can_requeue || entry.lost_repeatedly_error(server_has_replied).is_some() {
         return false;

@@ -24,7 +24,7 @@ use crate::{
 /// The driver counts as late if it misses a deadline by at least this much.
 pub(in crate::session) const MIN_LATENESS: Duration = Duration::from_millis(10);
 
-/// Lateness or a clock jump below this is too short to explain a loss, and becomes no fact.
+/// The shortest lateness or clock jump that is recorded as a fact. Less cannot explain a loss.
 const MIN_FACT_DURATION: Duration = Duration::from_millis(250);
 
 /// A full log keeps its `FIRST_FACTS`, which show how an outage began, and the latest ones.
@@ -45,7 +45,7 @@ struct Log {
     /// For the metrics.
     driver_lateness: CompactHistogram,
     facts: Vec<Fact>,
-    /// The connection that was lost, until the next one or the end of the session.
+    /// The lost connection, during an *outage*: until the client reconnects or the session ends.
     lost: Option<Box<LostLink>>,
     last_report: Option<Box<SessionReport>>,
     losses_by_cause: Vec<(&'static str, u64)>,
@@ -118,8 +118,8 @@ impl History {
         if lost.link == link {
             lost.delivery = Some(delivery);
         }
-        // Any connection can show that the network works: the host has acknowledged everything. The
-        // server itself is then silent, unless a dial has found a host unreachable.
+        // If a host has acknowledged every byte, on any of these connections, the network works. So
+        // blame the server for the silence, unless a dial has found a host unreachable.
         if delivery.is_complete() && !facts.iter().any(is_unreachable_host) {
             lost.is_server_silent = true;
         }

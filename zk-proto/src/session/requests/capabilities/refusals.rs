@@ -118,8 +118,9 @@ impl<T, W: Clone> Session<T, W> {
         result
     }
 
-    /// Reconnects at once, because the server closes the connection after an unknown operation. It
-    /// may still answer later requests, but those replies do not say whether they were applied.
+    /// Reconnects at once, because the server closes the connection after an unknown operation.
+    /// Until then, the server may answer later requests, but those replies do not say whether they
+    /// were applied.
     pub(in crate::session::requests) fn reconnect_after_refusal(&mut self) {
         if let Some((_, server)) = self.phase.link() {
             let server = server.clone();
@@ -141,8 +142,8 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
         Refusal::UndecodableMulti => {
-            // The reply does not say which operation the server could not decode. Suspect the one
-            // that needs the highest ZooKeeper version, which is `required_op`.
+            // The reply does not say which operation the server could not decode. Suspect
+            // `required_op`: of the multi's operations, it needs the highest ZooKeeper version.
             ready.unsupported = ready.unsupported.union(super::guess_unsupported(entry.required_op));
             ready.gate.mark_unsupported(ready.unsupported);
         }

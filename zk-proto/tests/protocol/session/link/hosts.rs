@@ -3,8 +3,8 @@
 //! With the list `a,b,c`, the client dials each of the three once, in random order. That is a
 //! *round*. If all three fail, it backs off and starts the next round.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`. A *link* is one connection. The default session
+//! Through a [`Pair`], each test plays both the application and the server. In `take_events`,
+//! `1: Ok` is the result of the request tagged `1`. A *link* is one connection. The default session
 //! timeout is 30 s.
 //!
 //! `wait_for_dial()` advances the clock until a dial is in progress, and returns its server. A
