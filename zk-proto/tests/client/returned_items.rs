@@ -1,7 +1,8 @@
 //! Work queue items that a worker returns unfinished.
 //!
 //! A broken worker could take and return the same item forever, while healthy workers stay idle. So
-//! after the second time, it *offers* the item: it waits 750 ms for another worker to claim it.
+//! any worker that has returned an item twice *offers* it: it waits up to 750 ms for another worker
+//! to claim the item.
 //!
 //! If none does, the worker may be the only one, and must still make progress. So it takes the item
 //! itself, and makes no offer during a *cooldown* of eight times the wait.

@@ -28,8 +28,8 @@ impl ContenderQueue {
     ) -> Result<(OwnNode, Option<Children>), Error> {
         let spec = self.node_spec(prefix);
         let list_request = || self.client.get_children(&self.path).in_session(session);
-        // If the queue's path is missing, both requests fail. `create_followed_by` then creates
-        // that path, and retries the node. It calls `list_again` to pipeline a second list.
+        // If the parent is missing, both requests fail. `create_followed_by` then creates the
+        // parent, resends the create, and calls `list_again` to pipeline a second list.
         let second_list = OnceLock::new();
         let list_again = || _ = second_list.get_or_init(|| list_request().send());
         let create = protected::create_followed_by(&self.client, session, &spec, &list_again);

@@ -33,8 +33,8 @@ pub(super) struct StatusPublisher {
     policy: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
-    /// Set when the server first refuses to read the node, to the `valid_until` of that moment.
-    /// Later refusals do not extend it, because they do not show that the node exists.
+    /// How long the guard stays valid while the server refuses to read the node. The first refusal
+    /// sets it. Later ones do not extend it, because they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     /// The task deletes a surviving node no sooner, so that the holder has time to stop.
@@ -94,8 +94,8 @@ impl StatusPublisher {
             // may have seen `InDoubt` even if this task has never published it.
             let has_reconnected = shared.confirmed_connection != validity.connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
-            // A leader is recovering. `detect_lapse` would find the old lapse again, so ignore
-            // everything before the session's latest confirmation.
+            // A leader is recovering, so `detect_lapse` must not report the old lapse again.
+            // `validity.confirmed` is when the session was last known to be alive.
             if shared.status == PRESUMED_LOST {
                 shared.ignore_lapses_before = validity.confirmed;
             }
@@ -157,6 +157,7 @@ impl StatusPublisher {
         self.earliest_expiry
     }
 
+    /// Returns the time until which the session is certainly alive.
     pub(super) fn valid_until(&self) -> Instant {
         self.client.valid_until().unwrap_or(self.client.driver_time())
     }

@@ -42,7 +42,8 @@ impl SemaphoreLayout {
     /// Returns the rule that tells holders from waiters: a lease node is held if fewer than `max`
     /// lease nodes have a lower sequence number.
     ///
-    /// Only Curator's layout needs the rule, because its waiters create their nodes in advance.
+    /// A holder checks the rule after a reconnect, in case a restored backup has brought old nodes
+    /// back. Only Curator's layout needs it, because its waiters create their nodes in advance.
     pub(super) fn holder_limit(self, max: u32) -> Option<HolderLimit> {
         fn parse_contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })

@@ -1,10 +1,10 @@
 //! The [`Partitioner`] workload: the members of a group divide partitions among themselves.
 //!
-//! For example, two members hold three and two of five partitions, each under a lock. When a third
-//! member joins, some partitions must be released before it can get them.
+//! For example, member A holds three partitions and B holds two, each under a lock. When C joins,
+//! it gets a partition only after the old holder has released it.
 //!
-//! Members join and leave at random, and two must never hold the same partition. Once the faults
-//! have ended, every partition must have one holder, and the partitions must be spread evenly.
+//! Members join and leave at random, and two must never hold the same partition. *At rest*, after
+//! the faults have ended, every partition must have one holder, and the spread must be even.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -89,7 +89,7 @@ impl Workload for Partitions {
     }
 }
 
-/// In some runs, members disagree about which partitions exist: each uses one of these sets. It
+/// In some runs, members disagree about which partitions exist. Each uses one of these sets, and
 /// must report the members with the other set as `dissenters`. Both sets have the same size, so the
 /// recipe must compare the names.
 const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
@@ -120,7 +120,7 @@ struct PartitionScript {
     members: Registry<Member>,
     /// Which member has which partition, from `Share::next` until the release.
     assigned: Registry<Assignment>,
-    /// The index of each partition that a member assumes it holds, by the path of its lock node.
+    /// The partitions that members believe they hold. Maps a lock node's path to a partition index.
     assumed_holds: AssumedHolds<usize>,
 }
 

@@ -36,6 +36,7 @@ struct ReplySummary {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
+    /// The latest resync has all its replies.
     Complete,
     /// Replies are still missing, the root is unreadable, or the client is disconnected.
     Incomplete,
@@ -49,8 +50,8 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // These resends serve to find a read that keeps causing disconnects. The cache has
-            // caught up, so they are no longer needed.
+            // A lost read sets this flag, so that the session can detect a read that keeps causing
+            // disconnects. All reads are now answered, so turn that detection off.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);

@@ -7,8 +7,8 @@
 //! Answers arrive in request order, so each one replaces what is stored. That holds even if it
 //! shows an older state, because the servers may have been restored from a backup.
 //!
-//! After events may have been missed, a *resync* rereads the tree. The cache is stale until all
-//! reads of the resync are answered.
+//! If the cache may have missed events, it rereads the tree in a *resync*. These reads *block* the
+//! resync: the cache is stale until all of them are answered.
 
 use std::sync::Arc;
 
@@ -83,8 +83,8 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // This answer comes from a deletion event; no request was sent. If another event has
-            // arrived since, the node may exist again.
+            // No request was sent: a deletion event is queued like a read, to keep it behind
+            // earlier answers. If another event has arrived since, the node may exist again.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
             // The cache expected no change, so it read only the `Stat`. If that differs, the resent
             // read fetches the data.

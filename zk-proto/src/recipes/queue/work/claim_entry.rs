@@ -19,7 +19,7 @@ impl WorkQueue {
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {
-            // Counting a claim writes the entry's data back, so read that data first.
+            // To increment the entry's version, the claim rewrites its data. So read that first.
             let Some(item) = self.store.read_entry(session, name).await? else {
                 // Returns `None`, and updates the cached child list.
                 return Ok(self.delivery_for(name, ClaimOutcome::Gone));

@@ -55,7 +55,7 @@ impl OwnNode {
     /// Called when the node exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
         // Suppose that the only attempt lost its reply, and `find` returned a node. With a common
-        // prefix such as `lock-`, another caller may have created it. This create may yet arrive.
+        // prefix such as `lock-`, that node may be another caller's, and our create may yet arrive.
         let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         if attempts == 1 && !may_be_other_callers_node {
             // The only copy of the create has arrived.
@@ -68,7 +68,8 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far, and must attach it to its request.
+    /// `send` gets the number of such disconnects so far. It must attach that to its request, so
+    /// that the session can continue the count.
     ///
     /// # Errors
     ///
@@ -107,8 +108,8 @@ impl OwnNode {
     /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
     /// because sequence numbers restart if the parent is recreated.
     ///
-    /// Also registers the prefix with [orphans], which deletes released nodes that a restored
-    /// backup brings back. `reservation` keeps it from deleting this node while the guard lives.
+    /// A restored backup can bring the node back after its release, so the search for [orphans]
+    /// must cover this prefix. While the guard lives, `reservation` makes it skip the node.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         orphans::record_created_nodes(

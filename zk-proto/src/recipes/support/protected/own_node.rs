@@ -31,8 +31,8 @@ pub(crate) struct OwnNode {
     pub(super) to_delete: Option<NodeToDelete>,
     /// `None` once a late create is ruled out.
     pub(super) late_create: Option<LateCreate>,
-    /// Marks the node as in use. After a reconnect, the client deletes the nodes of its recipes
-    /// that have no such mark, the [orphans].
+    /// Marks the node as in use. A restored backup can bring released nodes back. So after a
+    /// reconnect, the client deletes its recipe nodes that lack this mark, the [orphans].
     ownership: Option<Box<Ownership>>,
     pub(super) path: String,
     /// Zero until the create is answered.
@@ -44,9 +44,8 @@ pub(crate) struct OwnNode {
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
-        // After a reconnect, the client searches for nodes that have lost their guard. It can
-        // recognize a `ByToken` node (a work queue's claim) only by its data. So tell it to read
-        // the children of this parent. It ignores the zxid range for `ClaimsBelow`.
+        // A `ByToken` node (a work queue's claim) can be recognized only by its data. So the search
+        // for orphans must read the children of this parent. The zxid range is unused.
         if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
             orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
         }
@@ -102,9 +101,10 @@ impl OwnNode {
         });
     }
 
-    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default). Use it
-    /// when a lost transaction would create this same node, and is reported as not applied. While
-    /// the node exists, that transaction fails with `NodeExists`. `tracker` is the transaction's.
+    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
+    ///
+    /// `tracker` tracks a lost transaction that would create this same node. The program is told
+    /// that it was not applied. If it arrives late, the node makes it fail with `NodeExists`.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);

@@ -1,7 +1,7 @@
 //! Matching replies to requests, and their contents.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. In `take_events`, `a:
-//! Ok` is the result of the request tagged `a`.
+//! Through a [`Pair`], each test plays both the application and the server. Each request is tagged
+//! with a character: the event `a: Ok` is the result of request `a`.
 //!
 //! `answer` and `refuse` increment `pair.zxid`, and put the new zxid into the reply. An idle
 //! session sends a ping after 7.5 s.
@@ -202,8 +202,8 @@ fn only_replies_to_callers_advance_last_zxid() {
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
-    // Many watches need several `setWatches` requests. The reply to one does not show that the
-    // watches in the others have got their missed events, so its zxid must not count either.
+    // The watches may be split over several `setWatches` requests. After the first reply, missed
+    // events may still follow for the other requests. So its zxid must not count either.
     let set_watches = pair.take_request();
     pair.zxid = 0x800;
     pair.answer(&set_watches, &[]);

@@ -6,8 +6,8 @@
 //! Each item has unique data, such as `<3-17>` for an item of process 3. So the committed history
 //! shows how often it was put, and which session deleted it.
 //!
-//! A run first injects faults. They have ended by `Phase::Settling`, in which activity must die
-//! down for the final checks: the run *comes to rest*. In `Phase::Leaving`, the clients close.
+//! A run first injects faults. In `Phase::Settling`, the faults have ended, and the run must become
+//! idle (*come to rest*) for the final checks. In `Phase::Leaving`, the clients close.
 
 /// Evaluates an expression with the queue inside an `AnyQueue`, an enum that `plain` and `work`
 /// each define: `with_queue!(any, Fifo | Delay, queue => queue.peek().await)`.
@@ -71,8 +71,7 @@ const SEQUENCE_DIGITS: usize = 10;
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
-    /// The takes that wait, by the names of their queues. At rest, `history` checks that none waits
-    /// while its queue has an item for it.
+    /// The waiting takes, by queue name. At rest, none may wait while its queue has an item for it.
     waiting_takes: Registry<&'static str>,
     /// The sessions that each process has had, in order.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,

@@ -43,7 +43,7 @@ struct State {
     /// The session whose server has turned out not to support recursive watches.
     session_without_recursive_watches: Option<SessionId>,
     list: Option<CachedList>,
-    /// The `generation` of the newest list. Each new list gets the next number.
+    /// The number of the newest list. Lists are numbered to detect when one has been replaced.
     last_generation: u64,
     /// Whether the background task that drops an unused list is running.
     has_background_task: bool,
