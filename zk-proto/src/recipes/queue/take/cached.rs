@@ -42,9 +42,10 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // A consumer that picks at random among several entries promises no order.
+        // The consumer picks at random from the first `among` entries. Only 1 promises an order.
         let mut checks_overtaking = options.among <= 1;
         loop {
+            // The entry leaves the cached list. Dropping `chosen` without `mark_gone` puts it back.
             let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
                 Choice::NotDue { until_due, insertions } => {
@@ -58,7 +59,7 @@ impl Store {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
-                // The delete's outcome is unknown. Dropping `chosen` puts it back on the list.
+                // The delete may or may not have been applied.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}

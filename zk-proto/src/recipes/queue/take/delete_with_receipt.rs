@@ -46,7 +46,7 @@ const DELETE_ENTRY: usize = 0;
 const CREATE_RECEIPT: usize = 1;
 
 impl Store {
-    /// Returns the ACL to create the entry with if it has to be [put back](OnDrop::PutBack).
+    /// Returns the ACL for [putting the entry back](OnDrop::PutBack). `None` means the default.
     pub(super) async fn acl_for_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
         // No read is needed if entries are never put back, or if the queue sets the ACL itself.
         if self.receipts_path.is_none() || self.acl.is_some() {
@@ -68,14 +68,13 @@ impl Store {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = DeletedEntry {
             path: item.path().to_string(),
-            // For a new sequential name, in case the old path is taken.
+            // For a new name if the old path is taken. The label is a priority, due time or id.
             fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
             parent_mode: self.name_format.parent_mode(),
             parent_acl: self.acl.clone(),
             data: item.raw().clone(),
             acl,
         };
-        // If this future is dropped before the result is known, the receipt puts the entry back.
         let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
         // `with_late_write_tracker` runs `send`, and passes its output to `resolve`. The tracker
         // knows whether a stalled server may still deliver a lost transaction.

@@ -96,14 +96,14 @@ impl Store {
         limit: &mut WaitLimit,
     ) -> Result<DeleteOutcome, Error> {
         // Only an `exact` queue has this path.
-        let Some(receipts) = &self.receipts_path else {
+        let Some(receipts_path) = &self.receipts_path else {
             return match limit.timeout(self.delete_without_receipt(session, item)).await {
                 Ok(Some(deleted)) => deleted,
                 // The time is up, or the driver is gone.
                 Ok(None) | Err(_) => Ok(DeleteOutcome::Unknown),
             };
         };
-        let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts));
+        let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts_path));
         if let Ok(Some(deleted)) = limit.timeout(&mut deleting).await {
             return deleted;
         }

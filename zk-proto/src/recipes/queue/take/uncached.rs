@@ -22,7 +22,9 @@ impl Store {
         options: &TakeOptions,
         limit: &mut WaitLimit,
     ) -> Result<NextStep, Error> {
+        // `in_one_session` lists again if the session ends, and returns the session that succeeded.
         let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
+        // `None` means that the caller's time is up.
         let Some(listed) = limit.timeout(list).await? else { return Ok(NextStep::ReturnNothing) };
         let (session, WatchedChildren { names, mut watcher }) = listed?;
         let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {

@@ -118,6 +118,7 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     let Some(ClaimTarget { store, session, claims_path, token, .. }) = targets.first() else {
         return Ok(ClaimBatchOutcome::Lost);
     };
+    // `token` is the first claim's unique id.
     let marker_path = child(claims_path, &format!("marker-{token}"));
     // Create the guards before sending, so that the marker and the claims are deleted even if this
     // future is dropped. `forget` disarms a guard whose node was not created.

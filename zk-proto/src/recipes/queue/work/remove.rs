@@ -1,4 +1,6 @@
 //! Removes items by their id, for an [`IdQueue`](crate::recipes::IdQueue).
+//!
+//! To *claim* an item is to reserve it with an ephemeral node. An *ack* deletes item and claim.
 
 use std::sync::Arc;
 
@@ -63,6 +65,7 @@ impl WorkQueue {
         let (session, names) =
             in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
         let entries = store.name_format.parse_sorted(names.iter().flat_map(Children::iter));
+        // The length decides whether the next call caches the list.
         store.list_cache.set_listed_length(entries.len(), store.keep_list_above);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
         Ok((session, with_id.map(|entry| entry.name.into()).collect()))

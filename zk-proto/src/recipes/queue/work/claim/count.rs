@@ -17,9 +17,10 @@ use crate::{
 
 impl ClaimTarget<'_> {
     /// Returns the item with its new version, or `Changed` if the claim or the entry is gone.
+    /// `claim_guard` owns the claim's node. `item` is the entry, as read after the claim.
     pub(in crate::recipes::queue::work) async fn count_won_claim(
         &self,
-        guard: OwnNode,
+        claim_guard: OwnNode,
         item: Item,
     ) -> Result<ClaimOutcome, Error> {
         let client = &self.store.client;
@@ -32,7 +33,7 @@ impl ClaimTarget<'_> {
         // long as the claim exists with its original `czxid`, that has not happened.
         let still_holds_claim = || async {
             let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
-            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
+            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == claim_guard.created()))
         };
         // `join` queues the rewrite first, so the claim is checked after it.
         let (rewritten, claim_check) = join(retry_in_session(client, rewrite_entry), still_holds_claim()).await;
@@ -51,9 +52,9 @@ impl ClaimTarget<'_> {
             Err(error) => return Err(error),
         };
         match updated_item {
-            Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
+            Some(item) => Ok(ClaimOutcome::Won(claim_guard, Box::new(item))),
             // If only the entry is gone, the claim must still be deleted.
-            None => guard.delete().await.map(|()| ClaimOutcome::Changed),
+            None => claim_guard.delete().await.map(|()| ClaimOutcome::Changed),
         }
     }
 }

@@ -65,10 +65,10 @@ impl ClaimTarget<'_> {
         &self,
         mut guard: OwnNode,
         czxid: Zxid,
-        item: Option<Item>,
+        pipelined_item: Option<Item>,
     ) -> Result<ClaimOutcome, Error> {
         guard.identify_by_czxid(czxid);
-        let item = match (item, &self.strategy) {
+        let item = match (pipelined_item, &self.strategy) {
             (Some(item), _) => Some(item),
             // `item` was read before the transaction, whose `setData` has raised the version.
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),

@@ -28,6 +28,7 @@ impl ClaimedItem<'_> {
         match (failure.index, failure.error, disposition) {
             (CHECK_CLAIM, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::ClaimLost)),
             (DELETE_ENTRY, ErrorCode::BadVersion, _) => self.explain_changed_version().await.map(NextStep::Return),
+            // The claim exists, but another client has deleted the item.
             (DELETE_ENTRY, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::Gone)),
             // The node of the target queue is missing, so create it.
             (CREATE_MOVED_ENTRY, ErrorCode::NoNode, Disposition::Move { to }) => {

@@ -3,14 +3,14 @@
 //! The transaction deletes both the item and the worker's *claim*, the ephemeral node that reserves
 //! the item. So reading the two usually tells:
 //!
-//! | claim | item | conclusion |
-//! |---|---|---|
-//! | held | | not applied; resend it |
-//! | gone | exists | not applied, and the claim is lost |
-//! | unreadable | exists | not applied; return the server's error |
-//! | gone or unreadable | unreadable | unknown |
-//! | gone, in a live session | gone | applied |
-//! | gone with its session, or unreadable | gone | unknown: another worker may have finished the item |
+//! | claim | item | was it applied? | result |
+//! |---|---|---|---|
+//! | `Held` | not read | no | resend |
+//! | `Refused` (unreadable) | exists | no | the server's error |
+//! | `Missing` or `SessionOver` | exists | no | `ClaimLost` |
+//! | `Missing`, in a live session | gone | probably | `Done` |
+//! | `Refused` or `SessionOver` | gone | perhaps, or another worker finished it | `Unknown` |
+//! | any but `Held` | unreadable | perhaps | `Unknown` |
 //!
 //! A stalled server may still [deliver](crate::recipes::support::lost_write) the lost transaction
 //! after those reads. For example, the worker finds its claim and resends, but the lost copy
@@ -46,24 +46,26 @@ impl ClaimedItem<'_> {
     }
 
     /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction may have been
-    /// applied, or may still be.
+    /// applied, or may still be. `outcome` has the last attempt's result, and whether any attempt
+    /// lost its reply.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,
         outcome: TentativeResult,
     ) -> Result<Settled, Error> {
         let TentativeResult { result, has_lost_reply } = outcome;
-        // `Gone` means that the item was deleted while the claim remained. The transaction deletes
-        // both, so it was not applied, and without the item it cannot be any more.
+        // `Gone` means that another client deleted the item while the claim remained. It is final,
+        // because every copy of the transaction needs the item.
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // A late write is ruled out if two things hold. The item still exists, so no copy was
-        // applied so far. And the claim is lost, so a future copy will fail its check of the claim.
+        // The failure is final if two things hold. The item still exists, so no copy was applied so
+        // far. And the claim is lost, so a future copy will fail its check of the claim.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
-        let is_ruled_out = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        // If no server has stalled, no copy can be late. Otherwise `is_ruled_out` decides.
-        let is_not_applied = tracker.confirm_not_applied(&self.store.client, is_ruled_out).await;
-        if is_not_applied { result } else { Ok(Settled::Unknown) }
+        let all_copies_fail = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
+        // True at once if `tracker` has seen no sign of a stalled server. Otherwise
+        // `all_copies_fail` decides.
+        let is_failure_final = tracker.confirm_not_applied(&self.store.client, all_copies_fail).await;
+        if is_failure_final { result } else { Ok(Settled::Unknown) }
     }
 }

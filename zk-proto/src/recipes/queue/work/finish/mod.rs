@@ -119,6 +119,7 @@ impl ClaimedItem<'_> {
             Err(error) => return TentativeResult { result: Err(error), has_lost_reply },
         };
         loop {
+            // `Finished` needs no retry: the transaction succeeded, or the claim or item is gone.
             let next = match self.send_once(new_entry.as_ref()).await {
                 Ok(SendOutcome::Finished(settled)) => Ok(NextStep::Return(settled)),
                 Ok(SendOutcome::NotApplied(error)) => self.handle_failure(error, disposition).await,
