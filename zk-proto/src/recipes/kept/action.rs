@@ -19,6 +19,7 @@ pub(super) struct LocalView<'a> {
     pub(super) on_foreign: OnForeign,
     /// The generation of the data that the node should have.
     pub(super) generation: u64,
+    /// `None` if the node's data is unknown.
     pub(super) known: Option<KnownData>,
 }
 

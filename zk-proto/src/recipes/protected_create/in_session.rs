@@ -46,6 +46,7 @@ impl ProtectedCreate<'_> {
             // After an error the guard has been dropped, which removes any node of this call.
             let (guard, (path, stat)) = result?;
             self.handle_late_create(late_writes, &guard, unique_name, &path).await;
+            // Disarm the guard, so that the node stays.
             guard.hand_over();
             Ok((path, stat))
         };
@@ -73,8 +74,8 @@ impl ProtectedCreate<'_> {
             return;
         }
         // A late create would bring the node back after the program has deleted it. So do not
-        // return until no copy can arrive any more. If the create was sent only once, that request
-        // has made the node, and no copy is left.
+        // return until no copy can arrive any more. If the create was sent only once, no copy is
+        // left, and `late_create` returns `None`.
         let may_arrive_late = guard.late_create().is_some();
         if may_arrive_late {
             late_writes.wait_out_stall(guard.client()).await;

@@ -123,6 +123,7 @@ impl<'a> ProtectedCreate<'a> {
             return Err(Error::Invalid(Box::new(InvalidRequest::PersistentNotProtected)));
         }
         let mut timer = client.sleep(limit.unwrap_or(Duration::MAX));
+        // `Some` if the caller has restricted the call to one session, with `in_session`.
         let bound_session = self.call.bound_session();
         // If there is a session, use it without waiting for a connection. The first attempt is then
         // queued at once, so that calls keep their order.

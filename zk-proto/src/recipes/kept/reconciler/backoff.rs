@@ -13,11 +13,10 @@ const MAX_SKIPPED_DELAY: Duration = Duration::from_millis(200);
 impl Reconciler {
     /// Runs `repair` now, or starts a delay if repairs are too frequent.
     ///
-    /// After the delay, `Reconciler::run` sets `has_backed_off` and checks the node again. If the
-    /// node still needs a repair, the next call of this method runs it at once.
+    /// After the delay, `Reconciler::run` sets `may_repair_at_once` and checks the node again.
     pub(super) fn repair_or_back_off(&mut self, repair: impl FnOnce(&mut Self)) {
-        if self.has_backed_off {
-            self.has_backed_off = false;
+        if self.may_repair_at_once {
+            self.may_repair_at_once = false;
             return repair(self);
         }
         // The delays start over after a quiet period.

@@ -4,6 +4,12 @@
 //! *step*, such as a create. For example, it has sent a sequential create for `/workers/w-`, and
 //! needs the reply to learn that the node to delete is `/workers/w-0000000007`.
 //!
+//! | `path` | `may_exist_at_unknown_path` | the node to delete |
+//! |---|---|---|
+//! | `Some` | either | is at `path`, if it exists |
+//! | `None` | true | is sequential, and its create got no reply: search by name prefix |
+//! | `None` | false | is sequential, and has not been created |
+//!
 //! Even if there is no node now, a stalled server may still apply a create whose reply was lost.
 //! The client then deletes that node in the background.
 
@@ -30,11 +36,12 @@ impl Reconciler {
             }
             return Ok(());
         }
-        // Drop the running step, which cancels its unsent requests. Any idle phase would do.
+        // Drop the running step, which cancels its unsent requests. `NoSession` serves only as an
+        // idle phase here. `self.session` keeps the latest session, even one that has ended.
         self.phase = Phase::NoSession;
         let session = match self.session {
             Some(session) => session,
-            // An ephemeral node is deleted with its session.
+            // The task has never had a session, so it has created nothing.
             None if self.spec.mode.is_ephemeral() => return Ok(()),
             // A persistent node may exist from an earlier run of the program.
             None => session::wait_for_session(&self.client).await?,
@@ -42,11 +49,10 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Returns whether the server refused the last step, and there is no node to delete. That is
-    /// known only for an ephemeral node that this session has neither seen nor written. A
-    /// persistent node may remain from an earlier session.
+    /// Returns whether the server refused the last step, and there is no node to delete. A
+    /// persistent node may remain from an earlier session, so it never qualifies.
     fn is_refused_without_node(&self) -> bool {
-        self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node
+        self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.is_seen_or_maybe_written
     }
 
     /// Waits for the running step, if any: the create, or a search for its node after a lost reply.
@@ -54,11 +60,13 @@ impl Reconciler {
     async fn wait_for_sequence_number(&mut self) {
         let Phase::Stepping(step) = &mut self.phase else { return };
         match step.await.effect {
+            // `may_exist_at_unknown_path` stays true, but `path` takes precedence.
             Effect::SequentialCreated { path, .. } => self.path = Some(path.into()),
             Effect::Failed { step: failed, .. } => {
                 // A failed create leaves no node, but a failed search proves nothing.
                 self.may_exist_at_unknown_path = failed == StepKind::FindSequential;
             }
+            // Only steps that know the path have these results.
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }
     }
@@ -69,15 +77,15 @@ impl Reconciler {
         } else if self.may_exist_at_unknown_path {
             KnownPath::Prefix
         } else {
-            // The node is sequential, and has not been created.
             self.delete_if_created_late(session);
             return Ok(());
         };
+        // The context sends requests in `session`, for the node's path or else its prefix.
         self.context(session).remove(known_path).await
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // Without a path, the node can have any sequence number.
+        // `Naming` says which paths a late create can produce. `except` would spare a node in use.
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -28,9 +28,9 @@ pub(super) enum Event {
     State(Option<State>),
     /// The requests of `Phase::Stepping`, such as a create of the node, have completed.
     StepDone(Outcome),
+    /// `Err` if the watch has ended without an event.
     NodeChanged(Result<(), WatchEnd>),
-    /// It is time to *touch* the node, which renews its TTL.
-    TouchDue,
+    TtlRenewalDue,
     BackedOff,
     /// It is time to report that another client's node blocks the path.
     BlockedTooLong,
@@ -42,18 +42,19 @@ impl Reconciler {
         let handled_retries = self.handled_retry_requests;
         let wants_data = matches!(self.phase, Phase::Watching | Phase::Refused(_));
         let wants_retries = wants_data || matches!(self.phase, Phase::BackingOff(_));
-        let requests = self.status.wait_for(|status| {
+        let caller_event = self.status.wait_for(|status| {
             if let Some(reason) = status.ending {
                 return Some(Event::Stop(reason));
             }
-            // `generation` increases whenever the caller sets different data.
+            // `generation` counts the caller's data changes, and `retry_requests` its `retry`
+            // calls. `None` keeps waiting.
             let has_new_data = wants_data && status.generation != handled_generation;
             let has_retry_request = wants_retries && status.retry_requests != handled_retries;
             (has_new_data || has_retry_request).then_some(Event::CallerRequest)
         });
         let phase = &mut self.phase;
         let watcher = &mut self.watcher;
-        let touch = &mut self.next_touch;
+        let ttl_timer = &mut self.ttl_timer;
         let phase_event = async {
             match phase {
                 Phase::NoSession => pending().await,
@@ -63,14 +64,14 @@ impl Reconciler {
                     Event::BackedOff
                 }
                 Phase::Refused(sleep) => first! {
-                    event = node_change_or_touch_due(watcher, touch) => event,
+                    event = node_change_or_renewal_due(watcher, ttl_timer) => event,
                     () = elapsed(sleep) => Event::BackedOff,
                 },
-                Phase::Watching => node_change_or_touch_due(watcher, touch).await,
+                Phase::Watching => node_change_or_renewal_due(watcher, ttl_timer).await,
             }
         };
         first! {
-            event = requests => event,
+            event = caller_event => event,
             state = states.next_while_open() => Event::State(state),
             event = phase_event => event,
             () = elapsed_if_set(&mut self.blocked_timer) => Event::BlockedTooLong,
@@ -78,7 +79,7 @@ impl Reconciler {
     }
 }
 
-async fn node_change_or_touch_due(watcher: &mut Option<CheckedWatcher>, touch: &mut Option<Sleep>) -> Event {
+async fn node_change_or_renewal_due(watcher: &mut Option<CheckedWatcher>, ttl_timer: &mut Option<Sleep>) -> Event {
     let changed = async {
         match watcher {
             Some(watcher) => watcher.changed().await.map(|_| ()),
@@ -87,7 +88,7 @@ async fn node_change_or_touch_due(watcher: &mut Option<CheckedWatcher>, touch: &
     };
     first! {
         changed = changed => Event::NodeChanged(changed),
-        () = elapsed_if_set(touch) => Event::TouchDue,
+        () = elapsed_if_set(ttl_timer) => Event::TtlRenewalDue,
     }
 }
 

@@ -25,7 +25,8 @@ use crate::{
     },
 };
 
-/// Whether the check of the failed step has updated `last_stat`.
+/// Whether the check of the failed step has updated `last_stat`: the node's `Stat`, or `None` if
+/// it is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastStat {
     Fresh,
@@ -75,7 +76,8 @@ impl Reconciler {
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
             }
-            // The task would overwrite different data anyway, so it can do without the read.
+            // Unless the task accepts other clients' data, it would overwrite different data
+            // anyway. So it can do without the read.
             (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(error) => self.fail_and_stop(error),
@@ -124,8 +126,8 @@ impl Reconciler {
     /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
     pub(super) fn fail_on_foreign_node(&mut self) {
         self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
-        // Drop the watch, with one exception. If an earlier create got no reply, a stalled server
-        // may still apply it after the other node is deleted. The watch must report that.
+        // Drop the watch, unless an earlier create got no reply (`Some`) and a server has stalled.
+        // That create may be applied after the other node is deleted, which the watch must report.
         match self.spec.lost_creates.oldest_tracker() {
             Some(lost_create) => lost_create.clear_unless_may_be_late(&self.client, &mut self.watcher),
             None => self.watcher = None,

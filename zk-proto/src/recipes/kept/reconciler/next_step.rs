@@ -27,9 +27,8 @@ impl Reconciler {
             // Only for a missing node, which was handled above.
             Action::Create => self.recreate(),
             Action::UpToDate => {
-                // The flag lets the next repair, such as recreating the node, skip its back-off. No
-                // repair is needed now, and a later one must back off again.
-                self.has_backed_off = false;
+                // No repair is needed now, and a later one must back off again.
+                self.may_repair_at_once = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
             }
@@ -45,7 +44,7 @@ impl Reconciler {
             // In the remaining cases, the node has the wrong owner or mode.
             Action::TakeOver => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
             // The parent was recreated, so its sequence numbers restarted, and another client got
-            // this node's number. Forget the path, and create a node with a new number.
+            // this node's number. Without a path, `start_create` gets a new number.
             Action::Wait | Action::Refuse if self.spec.mode == KeptMode::EphemeralSequential => {
                 self.path = None;
                 self.repair_or_back_off(Self::start_create);
@@ -61,7 +60,7 @@ impl Reconciler {
     /// Renews (`touch`) a TTL node that has no renewal scheduled. For any other node, waits for the
     /// next change.
     fn renew_ttl_or_watch(&mut self) {
-        let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.next_touch.is_none();
+        let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.ttl_timer.is_none();
         if needs_renewal { self.start(StepContext::touch) } else { self.phase = Phase::Watching }
     }
 
@@ -72,6 +71,7 @@ impl Reconciler {
     }
 
     fn recreate(&mut self) {
+        // Forget which of the caller's values the deleted node had.
         self.known_data = None;
         self.publish(KeptState::Pending);
         self.repair_or_back_off(Self::start_create);

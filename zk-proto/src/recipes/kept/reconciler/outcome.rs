@@ -12,14 +12,14 @@ const RENEWALS_PER_TTL: u32 = 2;
 
 impl Reconciler {
     pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
-        // When the caller removes the `KeptNode`, this flag says whether there may be a node to
-        // delete. To be safe, any write counts, and so does any node that a check sees.
-        self.may_own_node |= effect.may_have_written();
+        // A later removal uses this flag to decide whether there may be a node to delete.
+        self.is_seen_or_maybe_written |= effect.may_have_written();
         let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
         let mut check_error = None;
+        // `check` is `None` if the step had no check. `stat` is `None` if the node is missing.
         match check {
             Some(Ok((stat, watcher))) => {
-                self.may_own_node |= stat.is_some();
+                self.is_seen_or_maybe_written |= stat.is_some();
                 self.last_stat = stat;
                 self.watcher = Some(watcher);
             }
@@ -28,6 +28,7 @@ impl Reconciler {
         }
 
         match effect {
+            // The step was only a check.
             Effect::Nothing => self.continue_after_check(check_error),
             Effect::Wrote { generation, mzxid } => {
                 self.record_write(generation, mzxid);
@@ -44,6 +45,7 @@ impl Reconciler {
                 self.start_check();
             }
             Effect::Read { data, stat } => self.accept_or_overwrite(data, stat),
+            // The step has renewed the node's TTL.
             Effect::Touched => {
                 self.schedule_ttl_renewal();
                 self.act_on_last_stat();
@@ -70,7 +72,7 @@ impl Reconciler {
 
     fn schedule_ttl_renewal(&mut self) {
         if let KeptMode::Ttl(ttl) = self.spec.mode {
-            self.next_touch = Some(self.client.sleep(ttl / RENEWALS_PER_TTL));
+            self.ttl_timer = Some(self.client.sleep(ttl / RENEWALS_PER_TTL));
         }
     }
 }

@@ -20,7 +20,9 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
-    /// Publishes `state`, without claiming that the node has the caller's latest data.
+    /// Publishes `state`. `None` means that it makes no claim about the node's data.
+    /// `status.publish` returns whether the state changed, and only then does `update` wake the
+    /// handle's waiters.
     pub(super) fn publish(&self, state: KeptState) {
         self.status.update(|status| status.publish(state, None));
     }

@@ -22,7 +22,8 @@ impl Reconciler {
                 }
             }
             State::Connected { session, .. } => self.handle_new_session(*session),
-            // The session may still be resumed, so the phase stays.
+            // The session may still be resumed, so the phase stays. `Pending` tells the caller that
+            // the node is not known to exist.
             State::PresumedLost => self.publish(KeptState::Pending),
             State::Connecting | State::Ended(_) => {
                 self.publish(KeptState::Pending);
@@ -37,10 +38,10 @@ impl Reconciler {
         self.switch_session(session);
         self.forget_node_state();
         self.backoff.reset();
-        self.has_backed_off = false;
+        self.may_repair_at_once = false;
         self.publish(KeptState::Pending);
         // An ephemeral node ends with its session. A persistent one outlives it, so if the task has
-        // already seen its data, it probably still exists.
+        // already seen its data (`known_data`), it probably still exists.
         let expects_node = !self.spec.mode.is_ephemeral() && self.known_data.is_some();
         if expects_node { self.start_check() } else { self.start_create() }
     }
@@ -74,9 +75,9 @@ impl Reconciler {
             known.mzxid = IMPOSSIBLE_MZXID;
         }
         self.may_exist_at_unknown_path = false;
-        self.may_own_node = false;
+        self.is_seen_or_maybe_written = false;
         self.last_stat = None;
         self.watcher = None;
-        self.next_touch = None; // the timer that renews a TTL node
+        self.ttl_timer = None;
     }
 }

@@ -16,6 +16,7 @@ use crate::{
 };
 
 pub(super) struct NodeToRemove {
+    /// The node's client, session and path.
     context: StepContext,
     /// Whether `context.path` is the full path, or only a prefix because the reply to a sequential
     /// create was lost.

@@ -95,7 +95,8 @@ impl StepContext {
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // The `sync` makes this read show all earlier writes, except those that a stalled server
-        // delivers late. `wait_to_delete` waits for those, and then calls `find` again.
+        // delivers late. `wait_to_delete` waits for those, and then calls `find` again. It returns
+        // `None` if the node is gone, has another owner, or was replaced during the wait.
         let find = || async {
             let stat = exists_after_sync_once(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
