@@ -29,7 +29,7 @@ pub(super) enum JoinOutcome {
     Removed,
 }
 
-/// Skips the delete that dropping `own` would send.
+/// `own` is the handle of the caller's node. `forget` skips the delete that dropping it would send.
 fn already_deleted(own: OwnNode) -> JoinOutcome {
     own.forget();
     JoinOutcome::Removed
@@ -95,7 +95,7 @@ impl ContenderQueue {
                 Position::After(predecessor) => predecessor,
                 Position::Missing => return Ok(already_deleted(own)),
                 Position::First => {
-                    let watch = handover_watches.and_then(Watches::into_own).map(Box::new);
+                    let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
                 // A tied node was deleted after `names` was read. Its owner may have downgraded,

@@ -139,12 +139,13 @@ type WatchResult = Result<Option<CheckedWatcher>, Error>;
 pub(super) struct Watches {
     predecessor: String,
     on_predecessor: WatchResult,
+    /// `None` if `OwnWatch::read` could not confirm the waiter's node.
     on_own: Option<OwnWatch>,
 }
 
 impl Watches {
     /// Returns the watch on the contender's own node, unless it is out of date.
-    pub(super) fn into_own(self) -> Option<OwnWatch> {
+    pub(super) fn into_own_watch(self) -> Option<OwnWatch> {
         self.on_own?.if_unchanged()
     }
 }
@@ -187,7 +188,8 @@ impl ContenderQueue {
         }
     }
 
-    /// Waits until `predecessor`, the only node ahead, is deleted.
+    /// Waits until `predecessor`, the only node ahead, is deleted. `watches` are those that were
+    /// set together with the latest list, if any.
     pub(super) async fn wait_as_next(
         &self,
         own: &OwnNode,

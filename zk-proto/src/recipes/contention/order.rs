@@ -53,7 +53,7 @@ impl Number {
     ///
     /// That is normally the same number. But at `i32::MAX`, the waiters have that number too, and
     /// the newer node would be ordered behind them. So it gets a lower number.
-    pub(crate) fn for_successor(self) -> Self {
+    pub(crate) fn after_downgrade(self) -> Self {
         if self.comparison_value() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }
 

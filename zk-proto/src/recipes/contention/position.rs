@@ -35,6 +35,7 @@ pub(super) enum TieBreak {
 }
 
 impl ContenderQueue {
+    /// Finds the caller's node `own` in the child list `names`. `own.created()` is its `czxid`.
     pub(super) async fn position<'a>(
         &self,
         own: &OwnNode,

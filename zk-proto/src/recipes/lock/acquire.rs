@@ -122,6 +122,7 @@ fn initial_state(
     // lapse, the client's guards count as lost.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
+    // A read-only server also counts as no connection.
     let is_disconnected = validity.connection.is_none();
     if has_session_ended {
         status = next_status(status, Observation::SessionEnded, policy);
@@ -144,6 +145,7 @@ fn initial_state(
         is_revoked,
         is_abandoned: false,
         loss_reported: LossReported::default(),
+        // Neither the guard nor the task has begun to delete the node.
         deleter: None,
         // False even if `status` is `InDoubt`. The task sets the flag later. At that point it also
         // wakes the client's waiting acquires, so that they can warn if this guard blocks them.

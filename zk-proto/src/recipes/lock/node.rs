@@ -49,6 +49,7 @@ enum NodeName {
 pub(super) enum NodeState {
     /// The node exists, and the read has set a watch on it.
     Watched {
+        /// Whether its data is `REVOKE_MARKER`.
         is_revoked: bool,
         watcher: CheckedWatcher,
     },
@@ -134,6 +135,7 @@ impl GuardedNode {
             return Ok(NodeState::Removed);
         }
         let (names, _) = list?;
+        // `None` means that this node is not in the list.
         let Some(NodesAhead { lower_numbered, tied }) = limit.nodes_ahead(path::name(&self.path), &names) else {
             return Ok(NodeState::Removed);
         };
@@ -167,7 +169,7 @@ impl Removable for GuardedNode {
 
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        let is_own = match self.name {
+        let still_exists = match self.name {
             NodeName::Reusable(tracker) => {
                 wait_until_deletable(client, session, &self.path, self.created, tracker).await?
             }
@@ -175,7 +177,7 @@ impl Removable for GuardedNode {
                 exists_after_sync_once(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat))
             }
         };
-        if !is_own {
+        if !still_exists {
             return Ok(());
         }
         NodeToDelete::AtPath { path: self.path() }.try_remove(client, session).await

@@ -81,6 +81,7 @@ async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {
 
 /// Waits until the client has a guard below `parent` that has been in doubt and keeps its node.
 async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReader {
+    // All handles of a client share one `WaitingAcquires`.
     let acquires = client.shared_value::<WaitingAcquires>();
     let mut wait = acquires.0.wait();
     poll_fn(|cx| {

@@ -30,6 +30,7 @@ pub(super) struct StatusPublisher {
     pub(super) node: GuardedNode,
     /// The state that the guard reads. `update` wakes the holder if its closure returns true.
     pub(super) shared: Publisher<SharedState>,
+    /// `StayLost` for a lock, `Recover` for a leader.
     policy: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
@@ -79,6 +80,7 @@ impl StatusPublisher {
     }
 
     /// Records why the session has lapsed, and when a server could expire it.
+    /// `ignore_lapses_before` excludes lapses from before the guard became held.
     fn record_presumed_loss(&mut self, ignore_lapses_before: Instant) {
         self.client.record_lapse_cause(ignore_lapses_before);
         self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));

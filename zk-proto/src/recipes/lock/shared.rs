@@ -25,10 +25,12 @@ pub(super) struct SharedState {
     /// The status that the task has published. It is out of date while the task has not run, so
     /// getters use [`current_status`](Self::current_status).
     pub(super) status: LockStatus,
+    /// Whether `Lost(Presumed)` is final. Only an election's leader can recover.
     pub(super) policy: AfterPresumedLoss,
     /// The session that owns the node.
     pub(super) session: SessionId,
-    /// The number of the connection on which a server last confirmed the node.
+    /// The number of the connection on which a server last confirmed the node. `None` if the client
+    /// had no read-write connection when this was recorded.
     pub(super) confirmed_connection: Option<u64>,
     /// Lapses from before the guard became held do not affect it.
     pub(super) ignore_lapses_before: Instant,

@@ -53,8 +53,9 @@ impl WriteGuard {
     async fn downgrade_without_timeout(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number();
-        // Consume the guard, but keep its node. `write_node` and `read_node` delete their nodes if
-        // this call fails or is cancelled.
+        // `into_own` stops watching the writer's node, and returns a handle that deletes the node
+        // when dropped. `read_node` is such a handle too, so a failed or cancelled call leaves no
+        // node behind.
         let write_node = guard.into_own();
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
@@ -62,8 +63,8 @@ impl WriteGuard {
         let number = number.expect("it stands in line, so it has a number");
         // Normally the number is unchanged. But if the sequence counter is stuck at `i32::MAX`, the
         // waiters have that number too, so the reader takes one less to stay ahead.
-        let reader_number = number.for_successor();
-        // The replacement keeps the writer's fencing token.
+        let reader_number = number.after_downgrade();
+        // Creates only the handle, which inherits the writer's fencing token.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);
@@ -80,7 +81,7 @@ impl WriteGuard {
             // lost, the next attempt reveals whether this attempt was applied.
             wait_if_retryable_in_session(&readers.client, error).await?;
         }
-        // The transaction has deleted the writer's node.
+        // The transaction has deleted the writer's node, so the handle must not.
         write_node.forget();
         Ok(LockGuard::new(read_node, readers.naming))
     }

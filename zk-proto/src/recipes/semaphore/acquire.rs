@@ -106,6 +106,7 @@ impl Semaphore {
         if when_busy == WhenBusy::Return {
             // Leases that this client has just dropped must not count as held.
             wait_for_removals(&self.lock_queue.client, &self.leases_path, any_name).await;
+            // A snapshot has the names of all lease nodes, and the maximum.
             let snapshot = self.snapshot(session).await?;
             if !snapshot.has_room(count) {
                 return Ok(Attempt::Busy);
@@ -115,6 +116,7 @@ impl Semaphore {
             }
         }
 
+        // `lock.own` is the caller's node in the internal lock.
         let Some(lock) = self.lock_queue.acquire_in(session, when_busy).await? else { return Ok(Attempt::Busy) };
         let outcome = match self.layout {
             SemaphoreLayout::Curator => self.create_then_wait(&lock.own, count, when_busy).await?,
@@ -279,6 +281,7 @@ impl Semaphore {
             self.layout.lease_name_and_mode(new_node_guid(&self.lock_queue.client, session, &self.leases_path));
         let data = &*self.data;
         let acl = self.lock_queue.acl.as_deref();
+        // Whether a missing node above `leases_path` is created as a container.
         let is_nested = self.lock_queue.is_nested;
         let spec = NodeSpec { parent: &self.leases_path, is_nested, prefix: &prefix, is_unique: true, data, acl, mode };
         protected::create(&self.lock_queue.client, session, &spec).await

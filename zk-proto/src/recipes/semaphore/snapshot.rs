@@ -29,7 +29,8 @@ pub(super) struct Snapshot {
 }
 
 /// Watchers for everything that ends a wait for room: a change of the lease nodes, of the maximum,
-/// or of the caller's node in the lock that serializes acquires.
+/// or of the caller's node in the lock that serializes acquires. A `CheckedWatcher` also polls its
+/// node, in case the server withholds the event.
 pub(super) struct Watchers {
     /// `None` if the parent of the lease nodes is missing. Then there is no release to wait for.
     leases: Option<CheckedWatcher>,
@@ -140,7 +141,7 @@ impl Semaphore {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let (leases, watcher) = match list {
+        let (leases, on_leases) = match list {
             Ok((leases, stat, watcher)) => {
                 (leases, Some(CheckedWatcher::of_children(client, &self.leases_path, stat, watcher)))
             }
@@ -148,6 +149,6 @@ impl Semaphore {
             Err(error) => return Err(error.into()),
         };
         let (max, max_watcher) = max?;
-        Ok(Some((Snapshot { leases, max }, Watchers { leases: watcher, max: max_watcher, lock_node: lock_watcher })))
+        Ok(Some((Snapshot { leases, max }, Watchers { leases: on_leases, max: max_watcher, lock_node: lock_watcher })))
     }
 }

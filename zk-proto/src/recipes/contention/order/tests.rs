@@ -137,7 +137,7 @@ fn a_successor_comes_before_all_waiters_of_the_node_it_replaces() {
     for (number, successor) in
         [(7, 7), (i32::MAX - 1, i32::MAX - 1), (i32::MAX, i32::MAX - 1), (i32::MIN, i32::MAX - 1)]
     {
-        assert_eq!(Number::new(number).for_successor(), Number::new(successor));
+        assert_eq!(Number::new(number).after_downgrade(), Number::new(successor));
         let successor_name = format!("new#{}", Number::new(successor));
         let waiter_name = format!("behind#{}", Number::new(i32::MAX));
         let names = [successor_name.as_str(), waiter_name.as_str()];
