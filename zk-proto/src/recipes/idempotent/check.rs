@@ -4,6 +4,9 @@
 //! client resends the write, and gets `BadVersion`. If the node now has the written data and
 //! version 5, the lost attempt counts as applied. An equal write of another client looks the same,
 //! so it counts too.
+//!
+//! `lost.last_zxid` is the last zxid that the client had seen before the call. No change up to that
+//! zxid can come from the lost attempt.
 
 use bytes::Bytes;
 
@@ -40,7 +43,6 @@ impl RetriedCall<'_> {
         // If the node was deleted, nothing of the write remains, even if it was applied.
         let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Finding::NotApplied) };
         if stat.mzxid <= lost.last_zxid {
-            // The client had seen `last_zxid` before this call, and the node is unchanged since.
             return Ok(Finding::NotApplied);
         }
         let writes_since = stat.version.wrapping_sub(expected_version);
@@ -90,6 +92,7 @@ impl RetriedCall<'_> {
         if resend_error == Some(ErrorCode::NoNode) {
             return Ok(Finding::Applied(()));
         }
+        // `for_recipe` exempts the read from the client's request timeout.
         Ok(match exists_after_sync(&self.client.for_recipe(), lost.session, self.path).await? {
             None => Finding::Applied(()),
             // The node is older than this call, so it was never deleted.

@@ -18,7 +18,8 @@ use crate::{
 };
 
 /// A write that [`RetriedCall::run`], the retry loop, can send and check. In the methods, `retried`
-/// provides the client, the path and the reads that inspect the node.
+/// provides the client, the path and the reads that inspect the node. `lost` has the first
+/// attempt's session, and the last zxid seen before it.
 pub(super) trait Operation: Send + Sync {
     type Output: Clone + Send;
 

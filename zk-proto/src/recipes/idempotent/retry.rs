@@ -134,7 +134,7 @@ impl<'a> RetriedCall<'a> {
             timer.await
         });
 
-        // The futures are boxed, so that a call without a lost reply does not carry their state.
+        // `first!` is a biased `select!`. Boxing keeps a call without a lost reply small.
         let success = first! {
             result = Box::pin(self.recover(operation, tracker, lost)) => result?,
             elapsed = &mut time_limit => return Err(match elapsed {
@@ -208,6 +208,7 @@ impl<'a> RetriedCall<'a> {
                     let sync = || client.sync(self.path).in_session(session);
                     retry_in_session(client, sync).await.map_err(mark_maybe_applied)?;
                 }
+                // `Other` is any error but a lost connection.
                 AttemptError::Other if !is_refused_by_server => return Err(mark_maybe_applied(error)),
                 AttemptError::Other | AttemptError::LostTooOften => {
                     return Ok(ResendOutcome::Failed { error, disconnects: disconnects.get() });

@@ -3,6 +3,7 @@
 //! A stalled server can deliver a create after the client has reconnected and found it not applied.
 //! That leaves a node that no guard owns, such as a second node in a lock's queue, until the
 //! session ends. So the client looks for the node every 2 s while the stall may last.
+//! A `LateWriteTracker` knows that period. Without a sign of a stall, no check runs.
 
 use super::{
     child_path::child,

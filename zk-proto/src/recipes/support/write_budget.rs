@@ -2,8 +2,8 @@
 //!
 //! Each transaction must be small enough for the servers to accept. But a server also keeps its
 //! last 500 transactions in its heap, and 500 batches of 512 KiB are 250 MiB. So the client follows
-//! large batches with *padding*: tiny transactions without effect. One batch of 512 KiB and seven
-//! padding transactions have an average size of 64 KiB.
+//! large batches with *padding*: tiny transactions without effect, which push older ones out of
+//! those 500. With seven after each such batch, the average is 64 KiB, and the total 31 MiB.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::{acl::DefaultAcl, client::Client, path::CONFIG_NODE, request::Op};
 /// The maximum size of a transaction in a server's log: half of what the followers of 3.4 accept.
 const MAX_TRANSACTION_BYTES: usize = 512 << 10;
 
-/// The maximum average size. A server keeps its last 500 transactions in memory
-/// (`commitLogCount`), and each takes several times its size there.
+/// The maximum average size of the transactions that a server keeps (`commitLogCount`). Each takes
+/// several times its size in the heap.
 const MAX_AVERAGE_BYTES: usize = 64 << 10;
 
 /// Room for those auth identities that the client cannot know, such as the subject of its
@@ -60,7 +60,8 @@ impl WriteBudget {
     pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transaction_count: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let padding_count = self.client.with_write_credit(|credit| {
-            // `credit` is the allowance that earlier transactions have left unused.
+            // Each transaction may use `MAX_AVERAGE_BYTES`. The client saves the unused bytes in
+            // `credit`: a batch of 24 KiB leaves 40 KiB for later ones.
             let allowed = *credit as usize + transaction_count * MAX_AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
             let max_padding = ops.len() - transaction_count;

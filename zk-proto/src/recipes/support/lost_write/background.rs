@@ -2,7 +2,6 @@
 //!
 //! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
 //! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
-//! This happens only if that server also delivers an old handshake, which moves the session back.
 //!
 //! So a task looks for `/a` periodically, to delete it. No caller waits for the task, so it can
 //! allow for a long stall (40 s by default). [`late_nodes`](crate::recipes::support::late_nodes)
@@ -32,7 +31,7 @@ impl LateWriteTracker {
     /// Runs a check every [`CHECK_INTERVAL`] while the write can land, and once more afterwards.
     /// Stops early if `session` ends or the client closes.
     ///
-    /// If the write never could land late, does nothing, and does not call `new_check`.
+    /// If the client has seen no sign of a stall, `landing_deadline` is `None`, and no check runs.
     pub(in crate::recipes::support) fn check_during_stall<C: PeriodicCheck>(
         self,
         client: &Client,

@@ -55,7 +55,8 @@ enum Undecided {
 /// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
 /// * `check` reads the nodes after a `sync`, and returns what they show.
 ///
-/// In all results, [`WriteAttempt::Retry`] means "not applied".
+/// In all results, [`WriteAttempt::Retry`] means "not applied", and `Conflict` means that another
+/// write came first.
 ///
 /// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
 /// resend would not stop the late copy. Its result is then `Unknown`.
@@ -74,6 +75,7 @@ where
     C: Future<Output = WriteAttempt<T>>,
 {
     let session = client.session();
+    // Notices signs of a stalled server from now on.
     let tracker = LateWriteTracker::begin(client);
     let mut transmission = Transmission::First;
     loop {
@@ -116,7 +118,8 @@ fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: 
     !is_same_session || tracker.may_be_late(client)
 }
 
-/// Returns whether a stalled server can deliver the lost copy from now on.
+/// Returns whether a stalled server can deliver the lost copy from now on. Without a sign of a
+/// stall, there is no deadline.
 fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

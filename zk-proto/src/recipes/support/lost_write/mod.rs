@@ -52,9 +52,8 @@
 //! If the tracker must outlive a dropped future, or must cover the writes of several
 //! calls, store the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
-//! Only this module asks the session about late writes. It deletes no nodes in the background:
-//! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and `late_nodes` defines
-//! `LateWriteTracker::remove_if_created_late`.
+//! Only this module asks the session about late writes. [`late_nodes`](super::late_nodes) deletes
+//! the nodes that they create.
 
 mod background;
 pub(crate) mod conditional;

@@ -5,6 +5,9 @@
 //!
 //! The client need not wait for that. It resends the create, and whichever copy arrives second
 //! fails with `NodeExists`. Likewise, the second copy of a delete fails with `NoNode`.
+//!
+//! `may_be_late` tests for the sign of a stall: after losing a write, the client has given up on an
+//! unanswered handshake. The tracker ignores writes that were lost before it was created.
 
 use super::{LateWriteTracker, Verdict};
 use crate::{
@@ -16,24 +19,24 @@ use crate::{
 };
 
 impl LateWriteTracker {
-    /// Decides the outcome of a lost transaction that creates a *receipt*, a node with a unique
-    /// name. Returns true if the transaction or a resend of it was applied.
+    /// Returns whether a lost transaction, or a resend of it, was applied. The transaction creates
+    /// a *receipt*, a node with a unique name.
     ///
     /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
     /// * `resend` sends the same transaction again. It is only called if the lost one may be late.
-    /// * `remove_cause` gets the error of a failed resend, and removes its cause, such as a missing
-    ///   parent, so that the next resend can succeed. It returns false if the cause is permanent:
-    ///   the lost transaction must then fail too.
+    /// * `prepare_resend` gets the error of a failed resend, and removes its cause, such as a
+    ///   missing parent. It returns true to resend, and false if the cause is permanent: the lost
+    ///   transaction must then fail too.
     ///
     /// # Errors
     ///
-    /// Those of `has_receipt` and `remove_cause`. The outcome is then unknown.
+    /// Those of `has_receipt` and `prepare_resend`. The outcome is then unknown.
     pub(crate) async fn resend_with_receipt<H, S, F>(
         self,
         client: &Client,
         has_receipt: impl Fn() -> H,
         resend: impl Fn() -> S,
-        remove_cause: impl Fn(Error) -> F,
+        prepare_resend: impl Fn(Error) -> F,
     ) -> Result<bool, Error>
     where
         H: Future<Output = Result<bool, Error>>,
@@ -44,11 +47,12 @@ impl LateWriteTracker {
         // Check the receipt before looking at an error: a resend also fails if the lost transaction
         // has just landed.
         while !has_receipt().await? {
-            let can_land = match resend_error {
+            let needs_resend = match resend_error {
+                // Not resent yet. Without a stall, the missing receipt proves failure.
                 None => self.may_be_late(client),
-                Some(error) => remove_cause(error).await?,
+                Some(error) => prepare_resend(error).await?,
             };
-            if !can_land {
+            if !needs_resend {
                 return Ok(false);
             }
             match resend().await {
@@ -60,7 +64,10 @@ impl LateWriteTracker {
     }
 
     /// Decides the outcome of a lost delete, sent in `session`, of a node that other clients may
-    /// delete too. Resends the delete, in any session, if the lost one may still arrive.
+    /// delete too. If the node still exists, resends the delete in two cases:
+    ///
+    /// * A server may have stalled (`may_be_late`).
+    /// * The client has left `session`. A local or ClickHouse Keeper session may still be alive.
     ///
     /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
     /// the verdict is `Unknown`, because any client may have deleted it. It is also `Unknown` if
@@ -68,7 +75,7 @@ impl LateWriteTracker {
     ///
     /// # Errors
     ///
-    /// When the server refuses the resend, and the lost delete cannot be late.
+    /// When the server refuses the resend, and there is no sign of a stall.
     pub(crate) async fn resend_delete<E: Future<Output = Result<bool, Error>>>(
         self,
         client: &Client,
@@ -81,16 +88,13 @@ impl LateWriteTracker {
             if client.session() == Some(session) && !self.may_be_late(client) {
                 return Ok(Verdict::NotApplied);
             }
-            // The lost delete may still arrive. Either a server has stalled, or the client has a
-            // new session. The old one can then still be alive, if it is a local session or one of
-            // ClickHouse Keeper.
             match client.delete(path).version(version).retry_throttled().await {
                 Ok(()) => return Ok(Verdict::Applied(())),
                 // Either the lost delete or another client has just deleted the node.
                 Err(Error::Server(ErrorCode::NoNode)) => return Ok(Verdict::Unknown),
                 // The node has changed, so the lost delete must fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
-                // The server has refused the resend, but the lost delete may still succeed.
+                // The server has refused the resend, but the lost delete may land late.
                 Err(error) if error.code().is_some() && self.may_be_late(client) => return Ok(Verdict::Unknown),
                 Err(error) if error.code().is_some() => return Err(error),
                 // The resend got no reply either.
@@ -123,6 +127,7 @@ where
     loop {
         match retry_throttled(client, &mut write).await {
             Ok(Some(applied)) => return Ok(applied),
+            // No usable reply, or none at all: search below.
             Ok(None) => {}
             Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
             // An earlier attempt may have landed late, and created the node that is in the way.
@@ -134,6 +139,7 @@ where
         }
         match retry_throttled(client, &mut find).await {
             Ok(Some(applied)) => return Ok(applied),
+            // The node is missing: resend.
             Ok(None) => {}
             Err(error) => return Err(WriteError::InDoubt(error)),
         }

@@ -5,8 +5,6 @@
 //!
 //! Resending at once is unsafe. Another client could create a new `/a`, and the late delete would
 //! remove that node. So the client leaves its own `/a` in place, and waits before it resends.
-//!
-//! The wait ends [`late_write_wait`](crate::Config::late_write_wait) after the connection was lost.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -22,10 +20,10 @@ impl LateWriteTracker {
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
-        // `self.0` marks when the write began. Only a stall since then can have delayed it.
+        // `self.0` marks when the write began. `None` means no sign of a stall since then.
         let Some(stall) = client.stall_since(self.0) else { return false };
-        // The client can only estimate when a stall ends. `usual_end` is a short estimate, because
-        // this wait may block other clients, for example by delaying a lock's release.
+        // The client can only estimate when a stall ends. `usual_end` is `Config::late_write_wait`
+        // after the disconnect. It has little margin, as this wait may delay a lock's release.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;

@@ -2,7 +2,8 @@
 //!
 //! The guard exists before the create is sent, because the caller may cancel at any time. At first
 //! it may know only a prefix such as `/lock/_c_<GUID>-lock-`, and would have to search for its
-//! node. These methods update its `to_delete` field once the outcome of the create is known.
+//! node. Its `to_delete` field says how to find the node, and is `None` if there is nothing to
+//! delete. These methods update it once the outcome of the create is known.
 //!
 //! If a reply is lost, a stalled server may deliver that create after the client has resent it. The
 //! guard must clean up after such a *late create* too, until `late_create` is cleared.
@@ -46,7 +47,7 @@ impl OwnNode {
                     self.to_delete = None;
                 }
             }
-            // The node may exist, so `to_delete` stays.
+            // The search has failed. The node may exist, so `to_delete` stays.
             Err(WriteError::InDoubt(_)) => {}
         }
         result.map_err(Error::from)
@@ -61,6 +62,7 @@ impl OwnNode {
             // The only copy of the create has arrived.
             self.late_create = None;
         } else if let Some(tracker) = self.late_create() {
+            // Keeps `late_create` only if the client has seen a sign of a stall.
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
@@ -108,8 +110,9 @@ impl OwnNode {
     /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
     /// because sequence numbers restart if the parent is recreated.
     ///
-    /// A restored backup can bring the node back after its release, so the search for [orphans]
-    /// must cover this prefix. While the guard lives, `reservation` makes it skip the node.
+    /// A restored backup can bring the node back after its release. So this records its prefix and
+    /// zxid for the task that deletes such [orphans]. That task skips the node while `reservation`,
+    /// an in-memory mark, exists.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         orphans::record_created_nodes(

@@ -98,6 +98,7 @@ pub(crate) async fn create_followed_by(
     } else {
         creator.create_with_common_prefix(&mut guard).await?;
     }
+    // The parent has had a child, so it needs no clean-up.
     creator.container.mark_used();
     Ok(guard)
 }

@@ -34,6 +34,7 @@ pub(crate) struct OwnNode {
     /// Marks the node as in use. A restored backup can bring released nodes back. So after a
     /// reconnect, the client deletes its recipe nodes that lack this mark, the [orphans].
     ownership: Option<Box<Ownership>>,
+    /// May be empty until the create is answered.
     pub(super) path: String,
     /// Zero until the create is answered.
     pub(super) created: Zxid,

@@ -73,6 +73,7 @@ impl<'a> RetryLoop<'a> {
         match self.policy.pause(self.failures, self.time_spent(), u64::from_be_bytes(random)) {
             Some(Duration::ZERO) => Ok(true),
             Some(pause) => self.client.sleep(pause).await.map(|()| true),
+            // No attempts or no time left.
             None => Ok(false),
         }
     }
@@ -93,6 +94,7 @@ impl<'a> RetryLoop<'a> {
                 Err(error) => error,
                 done => return done,
             };
+            // Waits for a connection, or backs off after throttling. `None` is a timeout here too.
             if self.within_deadline(wait_if_retryable(self.client, error)).await?.is_none() {
                 return Ok(None);
             }
@@ -126,8 +128,8 @@ impl<'a> RetryLoop<'a> {
         Ok(if waited.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
-    /// Returns the outcome of the operation after this attempt, or `None` if the caller must retry.
-    /// Backs off first after a conflict.
+    /// Returns `Some` if this attempt ends the operation, even by a timeout, and `None` if the
+    /// caller must retry. Backs off first after a conflict.
     pub(crate) async fn outcome_or_retry<T>(&mut self, attempt: WriteAttempt<T>) -> Result<Option<Outcome<T>>, Error> {
         Ok(match attempt {
             WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
