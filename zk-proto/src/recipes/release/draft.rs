@@ -87,13 +87,14 @@ impl<'a> Draft<'a> {
     ) -> Result<DraftAttempt<'a>, Error> {
         let set_manifest = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
         let ops = [Op::SetData(set_manifest), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
+        // `switch` sets the pointer in one transaction with `ops`. After a lost reply, `Publish`
+        // makes it look for the manifest.
         let switch = Switch {
             before,
             name: &self.name,
             release_write: ReleaseWrite::Publish,
             session: Some(self.marker.session()),
         };
-        // Sets the pointer in one transaction with `ops`.
         let switched = self.store.switch(retries, &switch, &ops).await;
         let result = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match result {
@@ -132,7 +133,7 @@ impl<'a> Draft<'a> {
     async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
         let client = &self.store.client;
         let session = self.marker.session();
-        // Both closures return `Some` if the transaction was applied.
+        // After a lost reply, `write_once` calls `find`. `Some` from either means "applied".
         let write = || async {
             let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
             multi.in_session(session).await.map(|_| Some(()))
@@ -159,7 +160,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Deletes the draft in the background if a write was refused or is too large.
+    /// Deletes the draft in the background if a write is too large, or was refused by an ACL, a
+    /// quota or a read-only server.
     fn discard_if_refused(&self, error: &Error) {
         if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
             remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));

@@ -29,7 +29,7 @@ enum TxnResult {
 }
 
 impl Store {
-    /// Returns whether the flag was set. `node` is the release's node as it was read.
+    /// Returns whether the flag was set. `node` (the release) and `pointer` are earlier reads.
     pub(super) async fn try_set_leaving(&self, name: &str, node: &Found, pointer: &Found) -> Result<bool, Error> {
         let is_draft = matches!(ReleaseState::decode(&node.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);

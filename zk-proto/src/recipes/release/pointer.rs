@@ -29,7 +29,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ExpectedPointer {
     Anything,
-    /// `None` expects that there is no pointer.
+    /// A `Revision` identifies one write of the pointer. `None` expects no pointer.
     Exactly(Option<Revision>),
 }
 
@@ -61,8 +61,8 @@ impl Store {
     pub(super) async fn point_to(&self, expected: ExpectedPointer, name: &str) -> Result<Outcome<()>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         loop {
-            let before = match self.check_pointer(&retries, expected).await? {
-                PointerCheck::Passed(before) => before,
+            let pointer = match self.check_pointer(&retries, expected).await? {
+                PointerCheck::Passed(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
 
@@ -85,17 +85,18 @@ impl Store {
             // write. Rewriting the same data raises the version, so that this other write fails.
             let bump_version =
                 Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
-            let attempt = match before {
+            let attempt = match pointer {
                 // A conflict makes the loop start again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(before) => {
                     // If the reply is lost, `switch` checks whether the version is still `from`.
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
-                    // Any session may send this transaction.
+                    // `switch` sets the pointer in the same transaction, in any session (`None`).
                     let switch = Switch { before, name, release_write, session: None };
                     self.switch(&retries, &switch, &[bump_version]).await?
                 }
             };
+            // `None` means retry.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }
@@ -114,8 +115,7 @@ impl Store {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
-            // The server may lag behind the leader, so sync and read again. Unlike
-            // `read_after_sync`, `read_latest` also works on a read-only server.
+            // The server may lag behind the leader. `read_latest` syncs first, if it can.
             match retries.retry_step(|| Found::read_latest(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),

@@ -22,7 +22,8 @@ use crate::{
     session::Sent,
 };
 
-/// How many times a prune in the background is retried while the server refuses it.
+/// How many times a prune in the background is retried while an ACL, a quota or a read-only server
+/// refuses it.
 const RETRIES: usize = 5;
 
 impl Store {
@@ -80,7 +81,7 @@ impl Store {
                 continue;
             }
             let is_leaving = matches!(state, ReleaseState::Leaving);
-            // `try_set_leaving` also spares an incomplete release whose writer is still alive.
+            // `try_set_leaving` returns false if either node has changed, or a writer is at work.
             if is_leaving || self.try_set_leaving(name, node, &pointer).await? {
                 delete_recursive(&self.client, &self.paths.release(name)).await?;
                 *deleted += 1;

@@ -48,14 +48,14 @@ struct UnpublishedDraft<'a> {
 
 impl<'a> UnpublishedDraft<'a> {
     /// Returns the draft if a change of the pointer explains the conflict. Otherwise the draft
-    /// itself was the cause, for example because it was pruned, and a new one is needed.
+    /// itself was the cause, for example because another client has deleted it.
     fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
         (pointer != PointerState::Known(self.pointer_before)).then_some(self.draft)
     }
 }
 
 impl Store {
-    /// Publishes settings as a new release, and returns its name.
+    /// Publishes `settings` if the pointer is as `expected`, and returns the new release's name.
     pub(super) async fn publish(
         &self,
         expected: ExpectedPointer,
@@ -83,18 +83,20 @@ impl Store {
             let attempt = match pointer {
                 // Retry as after a conflict: `check_pointer` then recreates the pointer's parent.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
-                PointerState::Known(pointer) if batches.len() <= 1 => {
-                    self.publish_in_one_transaction(&retries, pointer, &release).await?
+                // `prior` is what the compare-and-set expects: the pointer's version, or no node.
+                PointerState::Known(prior) if batches.len() <= 1 => {
+                    self.publish_in_one_transaction(&retries, prior, &release).await?
                 }
-                PointerState::Known(pointer) => {
+                PointerState::Known(prior) => {
                     let DraftAttempt { result, unpublished } = match reused_draft {
-                        Some(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
-                        None => self.publish_new_draft(&retries, pointer, &release).await?,
+                        Some(draft) => draft.publish(&retries, prior, manifest.clone()).await?,
+                        None => self.publish_new_draft(&retries, prior, &release).await?,
                     };
-                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, pointer_before: pointer });
+                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, pointer_before: prior });
                     result
                 }
             };
+            // `None` means retry.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
@@ -119,17 +121,17 @@ impl Store {
     async fn publish_new_draft(
         &self,
         retries: &RetryLoop<'_>,
-        pointer: PriorState,
+        prior: PriorState,
         release: &NewRelease<'_>,
     ) -> Result<DraftAttempt<'_>, Error> {
-        // An ephemeral node protects a draft from pruning, so a draft belongs to one session.
+        // Other clients may delete a draft once its writer's session has ended.
         let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
             return Ok(DraftAttempt { result: WriteAttempt::TimedOut, unpublished: None });
         };
         let draft = Draft::new(self, session, release.name);
         let written = draft.write(retries, release.batches).await?;
         match written {
-            WriteAttempt::Applied(()) => draft.publish(retries, pointer, release.manifest.clone()).await,
+            WriteAttempt::Applied(()) => draft.publish(retries, prior, release.manifest.clone()).await,
             failed => Ok(DraftAttempt { result: failed, unpublished: None }),
         }
     }
@@ -137,7 +139,7 @@ impl Store {
     async fn publish_in_one_transaction(
         &self,
         retries: &RetryLoop<'_>,
-        pointer: PriorState,
+        prior: PriorState,
         release: &NewRelease<'_>,
     ) -> Result<WriteAttempt, Error> {
         let NewRelease { name, manifest, batches } = *release;
@@ -145,11 +147,13 @@ impl Store {
         let create = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|node| self.create_setting_op(node));
         let ops: Vec<_> = core::iter::once(create).chain(settings).collect();
-        // `switch` sends `ops` and sets the pointer, in one transaction.
-        let switch = Switch { before: pointer, name, release_write: ReleaseWrite::Publish, session: None };
+        // `switch` sends `ops` and sets the pointer to `name`, in one transaction. `Publish` tells
+        // it that the release is new. With `session: None`, any session may send it.
+        let switch = Switch { before: prior, name, release_write: ReleaseWrite::Publish, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // Tiny padding transactions push large ones out of the server's memory sooner.
+            // If `ops` were large, follow them with tiny transactions that change nothing. Fewer of
+            // the 500 that a server keeps in memory are then large.
             let applied_transactions = 1;
             WriteBudget::new(&self.client).send_padding_transactions(&ops, applied_transactions);
         }

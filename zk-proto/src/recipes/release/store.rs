@@ -32,6 +32,7 @@ pub(super) struct Store {
 pub(super) struct StoredRelease {
     number: u64,
     pub(super) name: String,
+    /// The data and `Stat` of the release's node.
     pub(super) found: Found,
 }
 

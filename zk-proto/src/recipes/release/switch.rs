@@ -46,7 +46,7 @@ pub(super) enum ReleaseWrite {
 }
 
 impl ReleaseWrite {
-    /// Returns whether this write was applied, if the release's node shows that.
+    /// Returns whether this write was applied, or `None` if the release's node proves nothing.
     fn verdict(self, release: &Found) -> Option<Verdict> {
         match self {
             Self::Publish => match ReleaseState::decode(&release.data)? {
@@ -67,7 +67,7 @@ pub(super) struct Switch<'a> {
     /// The release that becomes current.
     pub(super) name: &'a str,
     pub(super) release_write: ReleaseWrite,
-    /// For a release written in several transactions, the session that began it and must finish it.
+    /// The session that began a large release, and must finish it. `None` allows any session.
     pub(super) session: Option<SessionId>,
 }
 
@@ -85,15 +85,15 @@ impl Store {
         switch: &Switch<'_>,
         ops: &[Op<'_>],
     ) -> Result<WriteAttempt, Error> {
-        // A `Guid` needs a session, so this may wait for one.
+        // The `guid` makes the pointer's data unique, so that it identifies this write. Generating
+        // it may wait for a session.
         let Some(guid) = retries.within_deadline(Guid::in_any_session(&self.client)).await? else {
             return Ok(WriteAttempt::TimedOut);
         };
-        // The `guid` makes the pointer's data unique, so that it identifies this write.
-        let pointer = layout::pointer(switch.name, guid);
-        let send = |transmission| self.send_switch(retries, switch, &pointer, ops, transmission);
+        let new_data = layout::pointer(switch.name, guid);
+        let send = |transmission| self.send_switch(retries, switch, &new_data, ops, transmission);
         let check = || async {
-            match retries.retry_step(|| self.check_after_lost_reply(switch, &pointer)).await {
+            match retries.retry_step(|| self.check_after_lost_reply(switch, &new_data)).await {
                 Ok(Some(verdict)) => verdict.into_attempt(()),
                 // The time limit has passed, the nodes cannot be read, or the client has ended.
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
@@ -112,16 +112,16 @@ impl Store {
         &self,
         retries: &RetryLoop<'_>,
         switch: &Switch<'_>,
-        pointer: &Bytes,
+        new_data: &Bytes,
         ops: &[Op<'_>],
         transmission: Transmission,
     ) -> Result<WriteAttempt, Error> {
         let current = &*self.paths.current;
         let set_pointer = match switch.before {
-            PriorState::Absent(_) => self.create_op(current, pointer.clone(), CreateMode::Persistent),
+            PriorState::Absent(_) => self.create_op(current, new_data.clone(), CreateMode::Persistent),
             PriorState::Present { version, .. } => {
                 let version = Version::Exactly(version);
-                Op::SetData(SetData { path: current, data: pointer.clone().into(), version })
+                Op::SetData(SetData { path: current, data: new_data.clone().into(), version })
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
@@ -152,7 +152,7 @@ impl Store {
         }
     }
 
-    async fn check_after_lost_reply(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
+    async fn check_after_lost_reply(&self, switch: &Switch<'_>, new_data: &Bytes) -> Result<Verdict, Error> {
         let release_path = self.paths.release(switch.name);
         let reads = join(
             Found::read_after_sync(&self.client, &self.paths.current),
@@ -172,6 +172,6 @@ impl Store {
             PriorState::Present { .. } => None,
         };
         let after = CurrentState::new(pointer_node.as_ref(), parent.as_ref());
-        Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, after))
+        Ok(evidence::verdict(switch.before, Some(new_data), Content::Unique, after))
     }
 }

@@ -103,10 +103,12 @@ impl Commit {
             }
         };
         let send_copy = |_transmission| self.send(retries, &plan);
+        // `ResendEffect` says whether a successful resend would make a late copy fail for ever.
         conditional::write(&client, ResendEffect::of(&plan.ops), send_copy, on_lost_reply).await
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
+        // `write_kind` makes flow control keep fewer of these writes in flight.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);

@@ -68,7 +68,7 @@ pub(super) async fn block_late_write(
         },
         Err(error) => return Err(error),
     }
-    // Keep the marker until the lost transaction can no longer arrive.
+    // Keep the marker until the lost transaction, which `tracker` follows, can no longer arrive.
     marker.delete_after_longest_stall(tracker);
     Ok(Verdict::NotApplied)
 }

@@ -45,7 +45,8 @@ impl Plan<'_> {
 impl Commit {
     /// Checks come first, then writes from the top down, then deletions from the bottom up.
     pub(super) fn plan<'a>(&'a self, must_stay_absent: &'a BTreeSet<String>) -> Plan<'a> {
-        // `nodes` is sorted by path, so parents come first. The commit has read them all by now.
+        // `nodes` is sorted by path, so parents come first. `node.read` is the state that the
+        // transaction has read, and is `Some` for every node by now.
         let mut ops = Vec::new();
         for path in must_stay_absent {
             ops.push(Op::Create(Create2::new(path, b"")));

@@ -72,11 +72,12 @@ impl Update {
                 // Disable the callback: even if a later write fails, this one may have succeeded.
                 on_not_applied = &|| {};
                 // With `AtLeastOnce`, the caller accepts that the change may be applied twice.
+                // `backoff` returns false if the retry policy gives up.
                 if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
                     continue;
                 }
             }
-            // This retries a conflict after a back-off, but never an unknown result.
+            // `None` means retry. A conflict backs off first, and an unknown result is final.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }

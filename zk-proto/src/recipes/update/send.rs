@@ -26,7 +26,7 @@ use crate::{
 /// The position of the write in its transaction. The other operations belong to the marker.
 const WRITE_INDEX: usize = 0;
 
-/// An applied write has the node's new `Stat`, if that is known.
+/// An applied write has the node's new `Stat`, if that is known. `Retry` means "not applied".
 pub(super) type Attempt = WriteAttempt<Option<Stat>>;
 
 pub(super) enum Mutation {
@@ -66,6 +66,7 @@ impl CompareAndSet<'_> {
         };
         let send = || self.send(marker.as_ref());
         let check_marker = || self.check_marker(marker.as_ref());
+        // `check_marker` runs only if the result of `send` is unknown.
         let error = match lost_write::send_and_check(&self.update.client, send, check_marker).await {
             Ok(Verdict::Applied(stat)) => return Ok(WriteAttempt::Applied(stat)),
             Ok(Verdict::NotApplied) => return Ok(WriteAttempt::Retry),
@@ -138,6 +139,7 @@ impl CompareAndSet<'_> {
     async fn check_marker(&self, marker: Option<&OwnNode>) -> Verdict<Option<Stat>> {
         let Some(marker) = marker else { return Verdict::Unknown };
         // The marker is ephemeral, so its absence proves something only within its session.
+        // `Ok(None)` is a timeout.
         let Ok(Some(stat)) =
             self.retries.within_deadline(exists_after_sync(&self.update.client, marker.session(), marker.path())).await
         else {

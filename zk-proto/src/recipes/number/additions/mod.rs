@@ -30,6 +30,7 @@ use writer::Writer;
 
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
+    /// `Counted` is the number before and after this addition.
     Done(Result<Outcome<Counted>, NumberError>),
     /// Nothing was added, and the caller must make its own update.
     NotBatched,
@@ -83,12 +84,13 @@ impl AdditionQueues {
 
 /// Adds `delta` together with the client's other additions.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Reply {
-    // Works like a one-shot channel: the writer sends through `publisher`, and `reply` receives.
-    let (publisher, reply) = standalone_channel(None);
+    // Works like a one-shot channel, whose value is `None` until the writer replies.
+    let (publisher, receiver) = standalone_channel(None);
     let Some(queued) = QueueGuard::enqueue(number, Addition { delta, reply: publisher }) else {
         return Reply::NotBatched;
     };
-    let mut reply = pin!(reply.wait_for(Clone::clone));
+    let mut reply = pin!(receiver.wait_for(Clone::clone));
+    // `number.update` holds the number's client, path and retry policy.
     let Some(limit) = number.update.time_limit() else { return reply.await };
     let error = match number.update.client().timeout(limit, reply.as_mut()).await {
         Ok(reply) => return reply,

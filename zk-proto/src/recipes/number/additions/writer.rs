@@ -22,6 +22,8 @@ use crate::{
 };
 
 pub(super) struct Writer {
+    /// The client's waiting additions, by path. In each queue, those with an id below
+    /// `maybe_applied_below_id` are in a write that may be applied.
     queues: Arc<AdditionQueues>,
     path: Arc<str>,
     batch: Batch,
@@ -96,14 +98,14 @@ impl Drop for Writer {
 struct Batch {
     /// The batch contains all additions with an id below this one. Ids count up in arrival order.
     end_id: u64,
-    /// The result of each addition, if the latest attempt is applied.
+    /// By addition id, the number before and after it (`Counted`) if the latest attempt is applied.
     results: BTreeMap<u64, Result<Counted, NumberError>>,
     has_attempted: bool,
 }
 
 impl Batch {
     /// Records each addition's result, and marks the additions as possibly applied.
-    /// Returns the write that adds them to `found`, the node's current state.
+    /// Returns the write that adds them to the node `found`. A missing node (`None`) is zero.
     fn prepare_attempt(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
         let Some(queue) = state.queues.get_mut(path) else { return Change::None };
         let AtomicNumber { update, layout } = &queue.number;

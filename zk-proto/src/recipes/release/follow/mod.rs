@@ -31,7 +31,8 @@ use crate::{
 /// subscriber is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
-    /// Watches the pointer.
+    /// Watches the pointer. Its `NodeView`s are snapshots, whose `revision` changes with each
+    /// write, and is `None` without a node.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,

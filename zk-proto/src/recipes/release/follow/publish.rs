@@ -27,18 +27,17 @@ impl<C: ReleaseCodec> Follower<C> {
         let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
         let change = self.decode(pointer, outcome);
-        // The task may read a rejected release many times. Report it only the first time, when the
-        // view does not have this revision of the pointer yet.
+        // The task may read a rejected release many times. Report it once for each `revision`,
+        // which identifies a write of the pointer, and is `None` if there is no pointer.
         if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
-        // The closure returns true to wake the subscribers.
+        // `observed` is the subscribers' view. The closure returns true to wake them.
         self.publisher.update(|published| {
             // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
             if matches!(change, ViewChange::PointerChanged) {
-                // The task reads the new release next. Until then, only `is_stale` may have
-                // changed.
+                // The task reads the new release next.
                 return true;
             }
             published.is_initialized |= change.initializes_view(pointer, is_forbidden);
@@ -67,7 +66,6 @@ impl<C: ReleaseCodec> Follower<C> {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
             },
-            // The task retries a damaged release, but subscribers see no difference.
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::PointerChanged,
