@@ -6,7 +6,8 @@
 //! Members join and leave at random, and two must never hold the same partition. *At rest*, after
 //! the faults have ended, every partition must have one holder, and the spread must be even.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common. The `Oracle` has the committed tree.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -96,6 +97,7 @@ const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "
 
 /// A membership that has not ended.
 struct Member {
+    /// Unique for each join in the run, whereas an `id` is reused.
     number: u64,
     id: String,
     /// An index into [`PARTITION_SETS`].
@@ -117,6 +119,7 @@ struct PartitionScript {
     /// How many different sets of partitions are in use: 2 if members disagree, otherwise 1.
     set_count: usize,
     join_count: Cell<u64>,
+    /// A `Registry` lists a value until the worker drops the `Entry` that `add` has returned.
     members: Registry<Member>,
     /// Which member has which partition, from `Share::next` until the release.
     assigned: Registry<Assignment>,
@@ -148,8 +151,9 @@ impl Script for PartitionScript {
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let of_live_clients = self.members.of_live_clients();
-        let is_active = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
-        let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(is_active).collect();
+        // `Present` means that the member believes it has its node in the group.
+        let has_node = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
+        let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(has_node).collect();
         of_live_clients.iter().try_for_each(|member| check_member(member, &active))?;
         let member_nodes = oracle.children(&format!("{PATH}/members")).count();
         ensure(member_nodes == active.len(), Self::CHECK, || format!("{} think that they are members", active.len()))?;
@@ -210,6 +214,8 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
     let membership = member.share.membership().state();
     let (agreeing, dissenting): (Vec<&Member>, Vec<&Member>) =
         active.iter().copied().partition(|other| other.set == member.set);
+    // `refusal` is a server error that the recipe still reports. `due` lists the partitions that
+    // are assigned to the member.
     let is_up_to_date = lists_exactly(&state.members, &agreeing)
         && lists_exactly(&state.dissenters, &dissenting)
         && state.refusal.is_none();
@@ -225,6 +231,7 @@ impl Worker<PartitionScript> {
     /// Joins and leaves again and again, mostly with the same id.
     async fn join_and_leave(self, partitioner: Partitioner, set: usize, task: usize) {
         self.create_empty_nodes(&GUARDED).await;
+        // A worker is active until the faults end, or its client does.
         while self.is_active() {
             if let Some(member) = self.join(&partitioner, set, task) {
                 // Work as a member for a random time.
@@ -240,6 +247,7 @@ impl Worker<PartitionScript> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
+                // `&[PATH]` is where an injected quota or ACL may justify an error.
                 self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
@@ -256,6 +264,8 @@ impl Worker<PartitionScript> {
         self.count_if(state.members.len() > PARTITION_SETS[member.set].len(), "more members than partitions");
     }
 
+    /// Joins the group, or returns `None` if the partitioner refuses the id. The member's own id
+    /// consists of the process number and `task`, the worker's index in its process.
     fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
         let is_common = self.once_in(5);
         let id = if is_common { COMMON_ID.to_string() } else { format!("host-{}-{task}", self.number()) };
@@ -295,10 +305,11 @@ impl Worker<PartitionScript> {
         let assignment = Assignment { member: member_number, partition: index };
         let is_new = self.shared.assigned.all().iter().all(|other| other.value != assignment);
         self.require(is_new, || format!("share {member_number} is handed {name} and has not given it back"));
+        // `note` writes to the run's trace. `held()` is the guard of the partition's lock.
         self.note(|| format!("share {member_number} is handed {name}: {}", partition.held().path()));
         self.count("handed out");
         // The checks see these two entries until they are dropped.
-        let assignment = self.shared.assigned.add(&self, assignment);
+        let registered = self.shared.assigned.add(&self, assignment);
         let assumed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
         // "asked for" means that the recipe has asked the member to release the partition.
@@ -313,10 +324,11 @@ impl Worker<PartitionScript> {
         // Real work takes time to stop. Meanwhile, no other member may get the partition as long as
         // its lock node exists.
         let pause = self.millis(0, 2_000);
+        // In `Phase::Leaving`, the run is over and all processes must end.
         if self.phase() < Phase::Leaving {
             _ = self.sleep(pause).await;
         }
-        drop((assumed_hold, assignment));
+        drop((assumed_hold, registered));
         self.release(&[PATH], partition, self.choose(&RELEASE_MODES), RELEASE, Partition::release).await;
     }
 
@@ -335,6 +347,8 @@ impl Worker<PartitionScript> {
                 }
                 _ => {
                     let token = held.fencing_token().to_string();
+                    // The transaction checks the lock's node. `None` accepts any version of
+                    // `guarded`.
                     self.count_guarded_write(held.transaction().set_data(guarded, token, None).await);
                 }
             }
@@ -349,6 +363,7 @@ impl Worker<PartitionScript> {
         }
         // The faults have ended. Stop interfering, and keep the partition for `check_at_rest`.
         let mut end = None;
+        // Waits for the run or the assignment to end. `end` stays `None` if the run ends first.
         cancel_on(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
         end
     }

@@ -15,6 +15,7 @@ pub(super) struct Registry<T>(Rc<RefCell<Vec<Weak<Entry<T>>>>>);
 
 /// A value in a [`Registry`], with its owner.
 pub(super) struct Entry<T> {
+    /// The simulated process that owns the value, and its client.
     pub(super) task: Task,
     pub(super) value: T,
 }
@@ -59,7 +60,7 @@ impl<T> Entry<T> {
         Rc::into_inner(self).expect("only its task keeps an entry").value
     }
 
-    /// Returns a violation that names the owner.
+    /// Returns a failure of the check named `check`. Its message has the owner's process number.
     pub(super) fn violation(&self, check: &'static str, what: String) -> Violation {
         Violation::new(check, format!("client P{} {what}", self.task.number()))
     }
@@ -90,13 +91,13 @@ impl<T> Default for AssumedHolds<T> {
 }
 
 impl<T: Copy> AssumedHolds<T> {
-    /// Records that a client thinks it holds `what` from now on.
+    /// Records that a client thinks it holds `what` from now on, through the node at `path`.
     pub(super) fn insert(&self, path: &str, what: T) -> HoldGuard<T> {
         self.0.borrow_mut().insert(path.to_owned(), what);
         HoldGuard { assumed_holds: self.clone(), path: path.to_owned() }
     }
 
-    /// Returns the locks or leases whose nodes still exist.
+    /// Returns the locks or leases whose nodes still exist in `oracle`, the committed tree.
     pub(super) fn with_existing_node(&self, oracle: &Oracle) -> Vec<T> {
         self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
     }

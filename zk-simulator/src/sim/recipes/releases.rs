@@ -7,7 +7,8 @@
 //! All clients publish, roll back, delete old releases and subscribe. What they report and see must
 //! agree with the committed history (the `Oracle`).
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ const SETTINGS_PER_BATCH: usize = 3;
 /// How many views a subscriber checks at most before it subscribes again.
 const MAX_VIEWS: usize = 30;
 
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Releases of configurations.
     pub struct Publishing;
@@ -141,6 +143,7 @@ impl Script for Publications {
             return Ok(());
         }
         check_deletion_mark(change, oracle)?;
+        // Without a pointer, no release is current, so there is nothing more to check.
         let Some(name) = current_release_at(oracle, oracle.last()) else { return Ok(()) };
         if &*change.path == CURRENT {
             self.check_not_reported_as_failed(oracle, &name, change.zxid)?;
@@ -203,19 +206,24 @@ fn check_release_is_complete(oracle: &Oracle, name: &str) -> Result<(), Violatio
 impl Worker<Publications> {
     fn releases(&self) -> Releases {
         let releases = ConfigReleases::new(&self.client, PATH, VersionCodec).expect("the path is valid");
+        // `keep` is how many of the newest releases survive `prune`, which deletes old ones.
         releases.keep(self.between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
 
     /// Subscribes to the current release, checks some views, and starts over.
     async fn run_subscriber(self) {
+        // A worker is active until the faults end, or its client does.
         while self.is_active() {
             let followed = self.releases().follow().expect("the path is valid");
             let changed = async |previous: &_| followed.changed(previous).await;
             // The scope says where an injected ACL or quota may explain an error.
             let scope = self.call_scope(&[PATH]);
+            // `expect` fails the run if it gets a violation.
             let check = |previous: &_, seen: &_| self.expect(self.check_view(&scope, previous, seen));
+            // Passes each new view to `check`. After the faults, waits until `is_newest` holds.
             self.follow_views(&scope, MAX_VIEWS, || followed.current(), changed, check, is_newest).await;
         }
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -282,6 +290,7 @@ impl Worker<Publications> {
 
     async fn make_random_call(&self, followed: &FollowedRelease<Version>) {
         let releases = self.releases();
+        // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang("to write releases");
         match self.below(20) {
             0 => self.maybe_delete_setting(&followed.current()).await,
@@ -295,6 +304,8 @@ impl Worker<Publications> {
     }
 
     async fn prune(&self, releases: &Releases) {
+        // `checked_call` returns `None` after an error. It also fails the run, unless the client
+        // has ended, or an injected quota or ACL on the given subtree explains the error.
         let pruned = self.checked_call(&[PATH], releases.prune()).await.unwrap_or(0);
         self.count_if(pruned > 0, "pruned");
     }
@@ -329,6 +340,8 @@ impl Worker<Publications> {
             let is_valid = self.oracle(|oracle| {
                 // The publication is the first write with this name. Later ones come from `switch`.
                 let first = pointer_writes(oracle).find(|(_, current)| current == name);
+                // Just before that write, the pointer must have been as `seen` shows it, or have
+                // been recreated with the same `Stat::version`.
                 first.is_some_and(|(at, _)| was_swap_valid(oracle, CURRENT, at, seen.set_by()))
             });
             self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
@@ -352,6 +365,7 @@ impl Worker<Publications> {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
         };
+        // `None` means an error, which `check_result` has checked as `checked_call` does.
         match self.check_result(&scope, outcome) {
             Some(Outcome::Applied(())) => self.count("switched"),
             Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
@@ -398,6 +412,7 @@ impl Worker<Publications> {
 }
 
 /// Returns the name of the release, which is the first word of the pointer's data.
+/// Returns `None` if there was no pointer after transaction `at`.
 fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
     let data = oracle.node_at(CURRENT, at)?.data.clone()?;
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
@@ -417,6 +432,7 @@ fn pointer_writes(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
 /// Returns the version that a release contains, or has contained.
 fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
     let setting = format!("{RELEASES}/{name}/{FIRST_SETTING}");
+    // `states` lists a node's states between two zxids, with `None` where it was absent.
     let states = oracle.states(&setting, Zxid(0), oracle.last());
     states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
 }

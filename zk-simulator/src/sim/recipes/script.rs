@@ -24,7 +24,7 @@ use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
 
 /// The tasks that use a recipe, and the checks of their results. All processes of a run share one
-/// script. [`Application`] documents the methods that have the same names.
+/// script.
 pub(super) trait Script: Sized + 'static {
     /// The name of the check that an unexpected error or result violates.
     const CHECK: &'static str;
@@ -33,6 +33,7 @@ pub(super) trait Script: Sized + 'static {
     /// How often a write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Rare;
 
+    /// Configures the client of a new process. Each process has one client.
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
         end_on_expiry_once_in(Self::END_ON_EXPIRY_ONCE_IN, process, builder)
     }
@@ -45,14 +46,17 @@ pub(super) trait Script: Sized + 'static {
         Ok(())
     }
 
+    /// Checks what must hold at any time. Runs after each simulated event.
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
         Ok(())
     }
 
+    /// Checks the final state, while the clients are still open.
     fn check_at_rest(&self, _: &Oracle) -> Result<(), Violation> {
         Ok(())
     }
 
+    /// Called after the simulator has killed the process with this number, and all its tasks.
     fn killed(&self, _process: u32) {}
 
     fn into_application(self) -> Box<dyn Application> {
@@ -73,6 +77,7 @@ pub(super) fn end_on_expiry_once_in(n: usize, process: &Process, builder: Builde
 
 /// A task, with the state that all tasks of its script share. Cheap to clone.
 pub(super) struct Worker<S> {
+    /// The process and its client, with helpers for calls and checks.
     pub(super) task: Task,
     pub(super) shared: Rc<S>,
 }
@@ -108,6 +113,7 @@ impl<S: Script> Application for ScriptRunner<S> {
     }
 
     fn start(&mut self, process: Process, client: Client) {
+        // `run_state` belongs to the whole run, so each process sets the same values.
         process.run_state.late_writes.set(S::LATE_WRITES);
         // Scripts keep the default timeouts, so the simulator can check how soon clients reconnect.
         process.run_state.has_default_timing.set(true);
@@ -144,6 +150,7 @@ impl<S> ScriptRunner<S> {
             return Ok(());
         }
         let text = std::str::from_utf8(oracle.data_at(&change.path, change.zxid)).ok();
+        // The node is empty until the first holder writes it.
         let Some(token) = text.and_then(|text| text.parse().ok()) else { return Ok(()) };
         let last = self.tokens.insert(change.path.clone(), token).unwrap_or(0);
         ensure(token >= last, "fencing", || format!("holder {token} writes {} after holder {last}", change.path))

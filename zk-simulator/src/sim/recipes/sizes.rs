@@ -6,7 +6,9 @@
 //! The simulator checks that. This workload checks the data that reads return, and the order in
 //! which calls take effect.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! has the initial node sizes, and `oracle` reads the committed history. `ensure` and `require`
+//! fail the run, whereas `count` only records coverage.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -92,6 +94,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
 }
 
 struct Nodes {
+    /// The initial size in bytes of each child of `ROOT`. `path` turns an index into its path.
     sizes: Vec<usize>,
 }
 
@@ -146,9 +149,12 @@ struct BatchedWrite {
 impl Worker<Nodes> {
     async fn work(self) {
         for step in 0..STEPS {
+            // A worker is active until the faults end, or its client does.
             if self.sleep_up_to_ms(10_000).await.is_err() || !self.is_active() {
                 break;
             }
+            // If this guard still exists at the final check, the run reports a hang with this
+            // label.
             let _hang_guard = self.detect_hang(format!("step {step}"));
             self.create_missing_nodes().await;
             let activity = self.below(4);
@@ -164,6 +170,7 @@ impl Worker<Nodes> {
             }
             self.write_batched(step).await;
         }
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -204,6 +211,7 @@ impl Worker<Nodes> {
     /// Sets a node many times through a batcher, with writes that fail and futures that are dropped
     /// in between.
     async fn write_batched(&self, step: usize) {
+        // Each process writes its own node, named after its process number.
         let node = format!("/batched-{}", self.number());
         let batcher = WriteBatcher::new(&self.client);
         _ = batcher.write(Op::create(&node, b"")).await;
@@ -211,6 +219,7 @@ impl Worker<Nodes> {
         for number in 0..self.process.between(1, 30) {
             let data = format!("{node}: {step}, {number}");
             let path = if self.once_in(5) { "/missing" } else { &node };
+            // `None` accepts any version.
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
             // The first poll queues the write. It is ready at once only if it has failed.
             if now_or_never(write.as_mut()).is_some() {
@@ -303,15 +312,15 @@ impl Worker<Nodes> {
         let seen_before = self.await_reads(0, reads_before).await;
         let seen_after = self.await_reads(first, reads_after).await;
         for ((node, write), after) in written.zip(writes).zip(seen_after) {
-            let Ok(write) = write.await else { continue };
+            let Ok(write_stat) = write.await else { continue };
             if let Some(before) = seen_before[node] {
                 let message = || format!("a read of {} shows a later write", path(node));
-                self.ensure(before.mzxid < write.mzxid, "order", message);
+                self.ensure(before.mzxid < write_stat.mzxid, "order", message);
                 self.count("read before a write");
             }
             if let Some(after) = after {
                 let message = || format!("a read of {} misses an earlier write", path(node));
-                self.ensure(after.mzxid >= write.mzxid, "order", message);
+                self.ensure(after.mzxid >= write_stat.mzxid, "order", message);
                 self.count("read after a write");
             }
         }

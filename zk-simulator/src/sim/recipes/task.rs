@@ -48,6 +48,7 @@ impl Deref for Task {
 /// How a client acquires a lock, or takes an item.
 #[derive(Clone, Copy)]
 pub(super) enum Attempt {
+    /// Does not wait for the lock or the item to become available.
     Try,
     Timeout(Duration),
     /// Drops the future after a number of polls, so at any of its awaits.
@@ -72,7 +73,9 @@ pub(super) const RELEASE_MODES: [ReleaseMode; 4] =
 #[derive(Clone, Copy)]
 pub(super) struct ReleaseSpec {
     pub(super) max_polls_before_cancel: usize,
+    /// The coverage counter for `ReleaseMode::Drop`.
     pub(super) drop_counter: &'static str,
+    /// The coverage counter for a `ReleaseMode::Await` that succeeds.
     pub(super) success_counter: &'static str,
 }
 
@@ -98,6 +101,7 @@ pub(super) struct ClientEnded;
 impl Task {
     /// Returns whether the client has ended, so that it gets no other session.
     pub(super) fn has_client_ended(&self) -> bool {
+        // One poll gives `None` while the client connects, and `Some(Ok(_))` if it is connected.
         matches!(now_or_never(self.client.connected()), Some(Err(_)))
     }
 
@@ -108,6 +112,8 @@ impl Task {
     }
 
     pub(super) fn have_faults_ended(&self) -> bool {
+        // The phases are `Trouble` (faults), `Settling` (work finishes) and `Leaving` (clients
+        // close).
         self.phase() > Phase::Trouble
     }
 
@@ -162,7 +168,8 @@ impl Task {
         self.pending_calls.add(self, what.into())
     }
 
-    /// Waits for a call that uses these trees. Returns its output, or checks its error.
+    /// Awaits a call that uses the subtrees at `roots`. If it fails, passes the error to
+    /// `check_error` and returns `None`.
     pub(super) async fn checked_call<T>(
         &self,
         roots: &[&str],
@@ -185,7 +192,7 @@ impl Task {
         self.count_if(self.checked_call(roots, call).await.is_some(), counter)
     }
 
-    /// Drops a future after a random number of polls, unless it ends before.
+    /// Drops a future after a random number of polls and returns `None`, unless it ends before.
     pub(super) async fn cancel_within_polls<T>(&self, max_polls: usize, future: impl Future<Output = T>) -> Option<T> {
         cancel_after_polls(future, self.below(max_polls)).await
     }
@@ -230,6 +237,7 @@ impl Task {
         self.count_if(self.client.delete(path).await.is_ok(), counter);
     }
 
+    /// Returns a random item, or `None` if there are no items.
     pub(super) fn pick<T>(&self, mut items: Vec<T>) -> Option<T> {
         (!items.is_empty()).then(|| items.swap_remove(self.below(items.len())))
     }
@@ -241,6 +249,7 @@ impl Task {
         self.oracle(Oracle::last)
     }
 
+    /// Looks a node up in the committed tree, without a request. Returns `None` if it is absent.
     pub(super) fn czxid_of(&self, path: &str) -> Option<Zxid> {
         self.oracle(|oracle| oracle.node(path).map(|node| node.czxid))
     }
@@ -270,13 +279,14 @@ impl Task {
     /// Reports a violation, unless the client has ended or an injected quota or ACL explains
     /// `error`.
     pub(super) fn check_error(&self, scope: &CallScope, error: &Error) {
+        // `note` writes a line to the run's trace.
         self.note(|| format!("has a call that fails: {error}"));
         let is_expected =
             matches!(error, Error::Ended { .. }) || self.has_client_ended() || self.is_quota_or_acl_error(scope, error);
         self.require(is_expected, || format!("a call on {:?} from {:?} fails: {error}", scope.roots, scope.since));
     }
 
-    /// Returns the output of a call, or checks its error.
+    /// Returns the output of a call. Passes an error to `check_error`, and returns `None` for it.
     pub(super) fn check_result<T>(&self, scope: &CallScope, result: Result<T, Error>) -> Option<T> {
         result.inspect_err(|error| self.check_error(scope, error)).ok()
     }
@@ -298,6 +308,7 @@ impl Task {
         }
     }
 
+    /// Counts the reason for which a guard was lost.
     pub(super) fn count_loss(&self, loss: Loss) {
         match loss {
             Loss::Presumed => self.count("lost: Presumed"),

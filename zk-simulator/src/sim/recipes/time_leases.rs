@@ -6,7 +6,8 @@
 //! client with a fast clock may take it over at 01:00:08 true time. An earlier takeover is a
 //! violation.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common. The `Oracle` has the committed history.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
 
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Leases that end at a time of day.
     pub struct TimeLeases;
@@ -169,6 +171,7 @@ fn parse_holder(data: &[u8]) -> Option<(String, SystemTime)> {
 impl Worker<Holders> {
     /// Keeps `TrueTime` advancing, and counts the pending coverage events.
     async fn tick(self) {
+        // In `Phase::Leaving`, the run is over and all processes must end.
         while self.phase() < Phase::Leaving {
             self.shared.time.update(&self);
             self.shared.pending_counters.take().into_iter().for_each(|name| self.count(name));
@@ -179,23 +182,30 @@ impl Worker<Holders> {
     }
 
     async fn use_lease(self, path: &'static str, clock: SkewedClock) {
+        // The holder's name has the process number.
         let name = format!("P{}", self.number());
         let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
         let random_call = async || self.make_random_call(&lease, path, &clock).await;
+        // Makes calls, with random pauses, until the faults end or the client does.
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 3_000 }, random_call).await {
             return;
         }
         self.obtain_after_faults(&lease, path, &clock).await;
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
     /// Gives up the lease, cancels an attempt to obtain it, or obtains it.
     async fn make_random_call(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
+        // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang(format!("to obtain or give up {path}"));
         match self.below(6) {
             0 => {
                 self.forget_assumed_lease(path);
+                // `checked_call` returns `None` after an error. It also fails the run, unless the
+                // client has ended, or an injected quota or ACL on the given subtree explains the
+                // error.
                 let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
@@ -240,12 +250,12 @@ impl Worker<Holders> {
         let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
         // Forget the old expiry, because even a failed call may have changed it. This also keeps
         // `check_no_other_holder` from mistaking our old lease for another process's.
-        let was_ours = self.forget_assumed_lease(path);
+        let is_renewal = self.forget_assumed_lease(path);
         match leased {
             Some(Leased::Obtained { until }) => {
                 self.check_no_other_holder(path, until);
                 assumed_leases.borrow_mut().insert(key, AssumedLease { until, clock: clock.clone() });
-                self.count(if was_ours { "renewed" } else { "obtained" });
+                self.count(if is_renewal { "renewed" } else { "obtained" });
                 return true;
             }
             Some(Leased::Held { .. }) => self.count("held by another client"),
@@ -277,7 +287,7 @@ impl Worker<Holders> {
         }
     }
 
-    /// Returns whether the process assumed that it held the lease.
+    /// Removes this process's entry from `assumed_leases`. Returns whether there was one.
     fn forget_assumed_lease(&self, path: &'static str) -> bool {
         self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
     }

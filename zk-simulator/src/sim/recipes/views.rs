@@ -29,13 +29,16 @@ impl Task {
     ) {
         let mut previous = current();
         for _ in 0..self.between(1, max_changes) {
+            // `unwrap_or_else(Err)` merges the timeout's error with that of `changed`.
             match self.timeout_up_to_ms(3_000, changed(&previous)).await.unwrap_or_else(Err) {
                 Ok(view) => {
                     check(&previous, &view);
                     previous = view;
                 }
+                // No change has arrived in time, which is allowed.
                 Err(Error::TimedOut { .. }) => {}
                 Err(error) => {
+                    // Fails the run, unless the client has ended or a quota or ACL explains it.
                     self.check_error(scope, &error);
                     break;
                 }
@@ -60,9 +63,11 @@ impl Task {
         if let Err(ClientEnded) = self.sleep(Duration::from_secs(10)).await {
             return;
         }
+        // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang("to see the newest view");
         let mut view = current();
         while !self.oracle(|oracle| is_newest(&view, oracle)) {
+            // `None` means an error, which `check_result` has passed to `check_error`.
             let Some(newer) = self.check_result(scope, changed(&view).await) else { return };
             view = newer;
         }

@@ -29,6 +29,7 @@ use crate::sim::recipes::task::Task;
 const RECREATED_NODE: &str = LOG;
 
 pub(super) struct Audit {
+    /// The stream of the client's connection states.
     states: States,
     /// All sessions that the client has had, according to `states`.
     sessions: BTreeSet<SessionId>,
@@ -42,6 +43,9 @@ impl Audit {
 
     /// Compares the reported outcome of a change with the number of commits to `path` that the
     /// client's sessions have made since the last call. Returns that number.
+    ///
+    /// `task` is the simulated process that made the call. `effect` is the guarantee that it asked
+    /// for: at most once, at least once, or exactly once.
     pub(super) fn check_and_count_commits(
         &mut self,
         task: &Task,
@@ -62,6 +66,7 @@ impl Audit {
         // reported outcome must fit either one commit or two.
         let min_own_commits = commits - node.max_late_writes(&kinds);
         let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
+        // Fails the run if they disagree. "outcome" names the check in the report.
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {commits} times")
         });
@@ -73,6 +78,7 @@ impl Audit {
     /// has connected again while that server still holds back its writes.
     fn record_new_sessions(&mut self, task: &Task) -> bool {
         let mut has_left_stalled_server = false;
+        // Reads the queued states without waiting, until none is ready or the stream has ended.
         while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
@@ -122,6 +128,7 @@ impl Audit {
 /// A client's changes to one node.
 #[derive(Default)]
 struct NodeChanges {
+    /// The last transaction that `take_commits` has examined for this node.
     counted_until: Zxid,
     /// The number of writes with an unknown outcome that may still be committed.
     unknown_writes: usize,

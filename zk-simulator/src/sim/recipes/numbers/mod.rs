@@ -8,7 +8,9 @@
 //! No update may be lost, and no id taken twice. An [`Audit`] also compares each reported outcome
 //! with the committed writes, except for ids and for the concurrent additions of one process.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common. `check_at_rest` runs once, after the faults have
+//! ended and the clients have had time to finish.
 
 mod audit;
 
@@ -76,6 +78,7 @@ const LOG_LIMIT: usize = 60;
 const CANCEL_CALL: CancelOdds = CancelOdds { once_in: 8, max_polls: 8 };
 const CANCEL_TRANSFER: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Atomic numbers that all clients change.
     pub struct Numbers;
@@ -154,6 +157,7 @@ impl Script for NumberScript {
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
             let NumberRecord { applied, maybe_applied, .. } = *record.borrow();
+            // `oracle` has the committed tree. The simulator runs this check after each event.
             let value = decode_number(layout, oracle.data(path));
             // All deltas are positive. Additions that may be applied twice have no upper bound.
             let is_valid =
@@ -185,6 +189,7 @@ impl Worker<NumberScript> {
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
         // `transfer` needs the parent of the accounts to exist.
         self.create_empty_nodes(&["/accounts"]).await;
+        // A worker is active until the faults end, or its client does.
         while self.is_active() {
             // If this guard still exists at the end of the run, a call has hung. The text labels it
             // in the report.
@@ -203,6 +208,7 @@ impl Worker<NumberScript> {
                 return;
             }
         }
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -235,12 +241,15 @@ impl Worker<NumberScript> {
         let declines = self.once_in(20);
 
         let session = self.client.session();
+        // The call may fail if an injected quota or ACL refuses a request in this scope.
         let scope = self.call_scope(&[path]);
         record.borrow_mut().maybe_applied += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
+        // `None` means that the call was cancelled, which becomes `Reported::Dropped`.
         let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_CALL)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
+        // How many writes to `path` this client has committed since its previous call on it.
         let commits = audit.check_and_count_commits(self, path, reported, effect);
         record.borrow_mut().record_outcome(delta, reported);
         self.count_addition(reported, effect, commits);
@@ -248,6 +257,7 @@ impl Worker<NumberScript> {
             self.count("unknown, of what was to be once");
             self.check_unknown_is_allowed(path, retry, &scope, session);
         }
+        // `counted` has the number's value before and after this addition.
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
             let is_new = record.borrow_mut().reported_values.insert(counted.after);
             let is_valid = is_new && counted.after == counted.before + delta;
@@ -300,6 +310,7 @@ impl Worker<NumberScript> {
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().maybe_applied += delta;
         let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
+        // `None` means that the addition was cancelled.
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         record.borrow_mut().record_outcome(delta, reported);
@@ -338,11 +349,11 @@ impl Worker<NumberScript> {
             if reads_absent_node {
                 nodes.read(ABSENT).await?;
             }
-            for (path, amount) in [(from, -amount), (to, amount)] {
-                let balance = nodes.read(path).await?.unwrap_or_default();
+            for (path, delta) in [(from, -amount), (to, amount)] {
+                let data = nodes.read(path).await?.unwrap_or_default();
                 // An unreadable balance becomes a huge one, which fails the check of the sum.
-                let balance = decode_number(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
-                nodes.write(path, (balance + amount).to_string())?;
+                let balance = decode_number(NumberLayout::Decimal, &data).unwrap_or(i64::MAX / 2);
+                nodes.write(path, (balance + delta).to_string())?;
             }
             Ok(())
         });
@@ -368,7 +379,7 @@ impl Worker<NumberScript> {
 
     /// Appends a line to the log. Sometimes deletes the log instead, or declines to change it.
     async fn change_log(&self, audit: &mut Audit) {
-        // A unique line has this worker's number and a random one. With `unique_writes`, the recipe
+        // A unique line has the process's number and a random one. With `unique_writes`, the recipe
         // can recognize its own write by the data, after a lost reply.
         let is_unique = self.once_in(2);
         let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
@@ -381,6 +392,7 @@ impl Worker<NumberScript> {
         let choice = self.below(12);
 
         let mut is_deletion = false;
+        // `found` is the log's node, or `None` if it does not exist.
         let changing = update.run(|found| {
             let change = match (choice, found) {
                 (0..=2, _) => Change::Delete,

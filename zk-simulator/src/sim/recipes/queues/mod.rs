@@ -72,8 +72,9 @@ struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
     /// The waiting takes, by queue name. At rest, none may wait while its queue has an item for it.
+    /// A take is listed until it drops the guard that `add` has returned.
     waiting_takes: Registry<&'static str>,
-    /// The sessions that each process has had, in order.
+    /// The sessions that each process has had, in order, by process number.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
 }
 
@@ -119,6 +120,7 @@ impl Clients {
         call: impl Future<Output = Result<Option<T>, Error>>,
         on_poll: impl FnMut(),
     ) -> Result<Option<T>, Error> {
+        // `until_phase` and `cancel_after_polls` each return `None` if they drop the call.
         let finished = match attempt {
             // These calls end by themselves: `call` already includes the timeout.
             Attempt::Try | Attempt::Timeout(_) => Some(call.await),
@@ -147,6 +149,8 @@ impl Clients {
 }
 
 /// # Queues
+///
+/// A `Task` is a simulated process with its client. `count` records that a run has reached a case.
 impl Task {
     /// Returns whether the client still takes items: until all processes must leave, or it has
     /// ended.
@@ -185,6 +189,7 @@ impl Task {
             Some(Ok(Put::Unknown)) => self.count("put perhaps"),
             Some(Ok(Put::Full)) => self.count("put refused: full"),
             Some(Ok(_)) => {}
+            // Fails the run, unless the client has ended or such a refusal explains the error.
             Some(Err(error)) => self.check_error(&scope, error),
             None => self.count("put given up"),
         }
@@ -227,6 +232,7 @@ fn check_put(
         Some(Ok(Put::Done)) => nodes == 0,
         Some(Ok(Put::Full)) => nodes > 0,
         Some(Err(error)) => error.is_certainly_not_applied() && !may_duplicate && nodes > 0,
+        // The outcome is unknown, or the put has not returned. Either way, it promises nothing.
         Some(Ok(_)) | None => false,
     };
     ensure(!is_wrong, "put", || format!("{nodes} nodes were created for {text}, its put gave {outcome:?}"))

@@ -4,7 +4,8 @@
 //! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`. An entry is
 //! *rejected* if the codec cannot read its data. It then keeps its older value, if it had one.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. The `Oracle` has the
+//! committed history.
 
 use zk_proto::{
     Zxid,
@@ -25,6 +26,7 @@ const KEYS: [&str; 3] = ["a", "a/b", "c"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 60;
 
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared maps.
     pub struct Maps;
@@ -67,9 +69,12 @@ impl Worker<Maps> {
     /// Subscribes to the map, checks some views, and starts over. After the last fault, the view
     /// must become up to date.
     async fn watch(self) {
+        // A worker is active until the faults end, or its client does.
         while self.is_active() {
+            // `Decimal` is the codec, which stores a number as text.
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
             self.follow_views(
+                // The call may fail if an injected quota or ACL refuses a request in this scope.
                 &self.call_scope(&[MAP]),
                 MAX_CHANGES,
                 || map.current(),
@@ -79,6 +84,7 @@ impl Worker<Maps> {
             )
             .await;
         }
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -86,11 +92,13 @@ impl Worker<Maps> {
         self.count_if(seen.is_stale(), "seen stale");
         self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
         for key in KEYS {
+            // `Seen` has an entry's `set_by`, value and rejection. `None` means that it is absent.
             match (previous.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
-                (Some(previous), Some(seen)) if previous.set_by == seen.set_by => {}
-                (previous, Some(seen)) => {
-                    self.count_if(seen.is_rejected && seen.value.is_none(), "seen rejected, without a value");
-                    self.check_viewed_value(&format!("{MAP}/{key}"), previous, seen);
+                (Some(old), Some(new)) if old.set_by == new.set_by => {}
+                (old, Some(new)) => {
+                    self.count_if(new.is_rejected && new.value.is_none(), "seen rejected, without a value");
+                    // Compares it with the data committed at `set_by`, which must not decrease.
+                    self.check_viewed_value(&format!("{MAP}/{key}"), old, new);
                 }
                 (Some(_), None) => self.count("seen to go"),
                 (None, None) => {}
@@ -104,8 +112,11 @@ impl Worker<Maps> {
             let key = self.choose(&KEYS);
             let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
+            // If this guard still exists at the final check, the run reports a hang with this
+            // label.
             let _hang_guard = self.detect_hang(format!("to write {key}"));
             let scope = self.call_scope(&[&path]);
+            // `count_outcome` checks any error. It counts an applied write, and returns its output.
             match self.below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
@@ -122,6 +133,7 @@ impl Worker<Maps> {
                 _ => self.compare_and_set(&scope, &map, key, new).await,
             }
         };
+        // Writes, with random pauses, until the faults end or the client does.
         self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
     }
 

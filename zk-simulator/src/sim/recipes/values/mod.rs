@@ -54,6 +54,7 @@ struct Seen {
 }
 
 impl Seen {
+    /// Returns `None` if the view shows no node.
     fn of_value(view: &SharedView<u64>) -> Option<Self> {
         Some(Self { set_by: view.set_by()?, value: view.value().copied(), is_rejected: view.rejected().is_some() })
     }
@@ -69,11 +70,15 @@ fn has_value(node: &NodeState) -> bool {
 }
 
 /// # Shared values and maps
+///
+/// A `Task` is a simulated process with its client. `require` fails the run unless a condition
+/// holds. `count` only records that a run has reached a case.
 impl Task {
     /// Checks a view against the committed history and the previous view.
     ///
     /// The node must have existed at the view's zxid. If its data was valid then, the view must
     /// show that value. If it was `INVALID_DATA` ("nonsense"), the view must report a rejection.
+    /// `previous` is `None` if the previous view did not show the node.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
         // A violation prints what the view wrongly shows, then this view and the previous one.
         let require =
@@ -95,6 +100,8 @@ impl Task {
         } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view may forget its last valid value only if the node was absent in between.
             let was_absent = self.oracle(|oracle| {
+                // `states` lists a node's states between two zxids, with `None` where it was
+                // absent.
                 let states_between = oracle.states(path, previous.set_by, seen.set_by);
                 states_between.into_iter().any(|node| !node.is_some_and(has_value))
             });
@@ -110,6 +117,8 @@ impl Task {
         counter: &'static str,
         outcome: Result<Outcome<T>, Error>,
     ) -> Option<T> {
+        // `check_result` returns `None` for an error. It also fails the run, unless the client has
+        // ended, or an injected quota or ACL has refused a request on the paths in `scope`.
         match self.check_result(scope, outcome)? {
             Outcome::Applied(output) => {
                 self.count(counter);

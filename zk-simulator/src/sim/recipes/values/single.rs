@@ -2,7 +2,8 @@
 //! that the codec rejects, and delete them. Each view must be a committed state, and views never go
 //! backwards.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. The `Oracle` has the
+//! committed history.
 
 use zk_proto::recipes::{SharedValue, SharedView};
 
@@ -17,6 +18,7 @@ const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 30;
 
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared values.
     pub struct Values;
@@ -59,7 +61,9 @@ impl Worker<Values> {
             let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
             view.set_by() == committed_mzxid && !view.is_stale()
         };
+        // A worker is active until the faults end, or its client does.
         while self.is_active() {
+            // `Decimal` is the codec, which stores a number as text.
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
             // An error is acceptable if the simulator injected it into a request in this scope.
             let scope = self.call_scope(&[path]);
@@ -74,12 +78,14 @@ impl Worker<Values> {
             )
             .await;
         }
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
     fn check_value_view(&self, path: &str, previous: &SharedView<u64>, view: &SharedView<u64>) {
         self.count_if(view.is_stale(), "seen stale");
         if let Some(existing_node) = Seen::of_value(view) {
+            // Compares it with the data committed at `set_by`, which must not decrease.
             self.check_viewed_value(path, Seen::of_value(previous), existing_node);
         } else {
             self.count("seen absent");
@@ -93,6 +99,8 @@ impl Worker<Values> {
             let view = value.current();
             // Values may repeat: the checks identify a write by its zxid.
             let new = self.below(5) as u64;
+            // If this guard still exists at the final check, the run reports a hang with this
+            // label.
             let _hang_guard = self.detect_hang(format!("to write {path}"));
             let scope = self.call_scope(&[path]);
             match self.below(10) {
@@ -104,6 +112,7 @@ impl Worker<Values> {
                 1 => self.delete_as_operator(path, "deleted").await,
                 2 => {
                     let outcome = value.set_if_missing(&new).await;
+                    // Checks any error, and counts "seeded" if the write was applied.
                     self.count_outcome(&scope, "seeded", outcome);
                 }
                 3 => {
@@ -117,6 +126,8 @@ impl Worker<Values> {
                 }
                 _ => {
                     let outcome = value.compare_and_set(&view, &new).await;
+                    // `None` means that the write is not known to be applied, or its zxid is
+                    // unknown.
                     let Some(zxid) = self.count_compare_and_set(&scope, outcome) else { return };
                     // The write succeeded, so it must have replaced the state in `view`.
                     let is_valid = self.oracle(|oracle| was_swap_valid(oracle, path, zxid, view.set_by()));
@@ -124,6 +135,7 @@ impl Worker<Values> {
                 }
             }
         };
+        // Writes, with random pauses, until the faults end or the client does.
         self.repeat_then_idle(Pause { max_ms: 800 }, write_once).await;
     }
 }

@@ -66,6 +66,7 @@ impl Entry {
 
     /// Returns whether a later entry has been created at the same path.
     fn was_put_back(&self, oracle: &Oracle) -> bool {
+        // `states` lists a node's states between two zxids, with `None` where it was absent.
         let later_states = oracle.states(&self.path, self.czxid, oracle.last());
         later_states.into_iter().flatten().any(|state| state.czxid > self.czxid)
     }
@@ -81,8 +82,11 @@ pub(super) enum CancelledTake {
 /// The state at the start of a take.
 #[derive(Clone, Copy)]
 pub(super) struct TakeStart {
+    /// The ensemble's last transaction.
     pub(super) last_committed: Zxid,
+    /// The last zxid that the client had seen, which may be older.
     pub(super) last_seen_by_client: Zxid,
+    /// How many sessions the process had had, including the current one.
     pub(super) session_count: usize,
 }
 
@@ -99,6 +103,7 @@ pub(super) struct History {
     pub(super) operator_deletes: BTreeSet<String>,
     /// The sessions that cancelled takes may have used.
     pub(super) cancelled_takes: BTreeSet<(SessionId, CancelledTake)>,
+    /// The numbers of the processes that the simulator has killed.
     pub(super) killed: BTreeSet<u32>,
 }
 
@@ -140,6 +145,7 @@ impl History {
 
     fn check_new_entry(&mut self, change: &Change, is_put_back: bool, oracle: &Oracle) -> Result<(), Violation> {
         let text = item_text(oracle.data_at(&change.path, change.zxid));
+        // Skip a child that holds no item. `item_text` has removed the layout's framing.
         let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
         if !is_put_back {
@@ -151,8 +157,12 @@ impl History {
     }
 
     /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
+    /// Runs once, after the faults have ended and the clients have had time to finish. `clients`
+    /// has the sessions of each process, and the takes that still wait.
     pub(super) fn check_at_rest(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
         for (data, item) in &self.items {
+            // A successful put must have created a node, and one that found the queue full must
+            // not.
             check_put(data, item.outcome.as_ref(), item.may_duplicate, item.paths.len())?;
         }
         self.check_takes_match_deletions(clients, oracle)?;
@@ -228,6 +238,8 @@ pub(super) fn to_millis(at: Instant) -> i64 {
     i64::try_from(at.as_nanos() / 1_000_000).unwrap_or(i64::MAX)
 }
 
+// A `Worker` is one task of a simulated process, and `number()` identifies that process. `fail` and
+// `ensure` report a violation of the named check. `count` only records coverage.
 impl Worker<PlainScript> {
     /// Records an item that was taken, and checks that no other process has it.
     pub(super) fn check_taken(&self, queue: &str, item: &Item) {

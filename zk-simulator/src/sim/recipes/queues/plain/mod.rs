@@ -8,7 +8,9 @@
 //! This file makes the calls and records their outcomes. [`history`] compares those with the
 //! committed transactions.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common. `check_at_rest` runs once, after the faults have
+//! ended and the clients have had time to finish.
 
 mod history;
 
@@ -39,6 +41,7 @@ const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, Que
 
 const PRIORITY_LAYOUTS: [PriorityLayout; 3] = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
 
+/// One put in eight is dropped after fewer than 12 polls, unless it has finished.
 const CANCEL_PUT: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
 /// A take with more polls probably had to wait for an item. This estimate only feeds a counter.
@@ -86,6 +89,7 @@ impl Workload for Queues {
 }
 
 struct PlainScript {
+    /// The sessions of each process, the waiting takes, and whether takes come in bursts.
     clients: Clients,
     history: RefCell<History>,
     layout: QueueLayout,
@@ -96,7 +100,9 @@ struct PlainScript {
 
 impl Script for PlainScript {
     const CHECK: &'static str = "queue";
+    // A late write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
+    // One client in eight ends when its session expires, instead of starting a new session.
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
@@ -106,6 +112,8 @@ impl Script for PlainScript {
         worker.spawn(async move { shared.clients.record_sessions(process, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
+            // Servers delete an empty container, and a waiting take recreates it. This task stops
+            // that cycle after the faults, so that the run can become idle.
             worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
@@ -182,6 +190,7 @@ impl Worker<PlainScript> {
     async fn produce(self, name: &'static str, queue: AnyQueue) {
         let max_pause_ms = if self.shared.clients.take_in_bursts { 300 } else { 800 };
         _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(name, &queue).await).await;
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -194,6 +203,7 @@ impl Worker<PlainScript> {
         };
         let mut queue = queue.clone();
         if self.once_in(3) {
+            // With `exact`, a put tries to find out its outcome after a lost reply.
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
         }
         let may_duplicate = self.once_in(5);
@@ -207,8 +217,11 @@ impl Worker<PlainScript> {
             queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
         }
         let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
+        // `add` returns unique data for the item, which is also its key in `items`.
         let data = self.shared.history.borrow_mut().add(item);
         let max_polls = self.draw_poll_limit(CANCEL_PUT);
+        // `self.put` awaits the call, and returns `None` if it cancels it. `&[name]` is where an
+        // injected quota or ACL may justify an error.
         let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), max_polls).await;
         if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
             self.count_if(item.times_put > 1, "put twice on demand");
@@ -242,7 +255,7 @@ impl Worker<PlainScript> {
         wall_clock: &WallClock,
         order: &mut FifoOrder,
     ) {
-        // The delay queue reads `wall_clock`, so every poll sets it to the simulated time.
+        // The delay queue reads `wall_clock`, so keep that at the simulated time.
         let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         update_clock();
         let TakeOptions { queue, if_cancelled, is_ordered } = self.draw_take_options(base_queue);
@@ -264,7 +277,10 @@ impl Worker<PlainScript> {
             polls += 1;
             update_clock();
         };
+        // `take` awaits `call`, or cancels it as `attempt` says. Only `Wait` runs `on_poll`.
         let take = self.shared.clients.take(self, name, attempt, call, on_poll);
+        // `checked_call` returns `None` after an error. It also fails the run, unless the client
+        // has ended, or an injected quota or ACL on the given subtree explains the error.
         let Some(taken) = self.checked_call(&[name], take).await else { return };
         self.count_if(taken.is_some() && polls > MAX_POLLS_WITHOUT_WAITING, "taken after waiting");
         match taken {

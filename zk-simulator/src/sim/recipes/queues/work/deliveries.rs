@@ -18,6 +18,9 @@ use super::{QueuePaths, WorkScript};
 use crate::sim::recipes::queues::{SEQUENCE_DIGITS, item_text};
 use crate::sim::recipes::script::Worker;
 
+// `self.shared` is common to all simulated processes. Its `history` records their puts,
+// acknowledgements and operator deletes. `QueuePaths` names the parents of a queue's entries and
+// claims.
 impl Worker<WorkScript> {
     /// Checks that a take has not skipped an older, unclaimed item of the same priority.
     /// `zxid_before_take` is the last zxid that the client had seen when the take began.
@@ -51,6 +54,8 @@ impl Worker<WorkScript> {
                 let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
                 // The test also creates children that are not items, which the queue must ignore.
                 let holds_item = history.items.contains_key(&item_text(oracle.data(entry)));
+                // `states` lists a node's states between two zxids, with `None` where it was
+                // absent.
                 let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
                 let never_claimed = oracle.states(&paths.claim(entry), zxid, oracle.last()).iter().all(Option::is_none);
                 if holds_item && always_existed && never_claimed {
@@ -64,6 +69,7 @@ impl Worker<WorkScript> {
     /// Records a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
+        // `claim()` is the path of the claim, and `session()` the session that created it.
         self.count_if(self.was_claimed_in_batch(delivery.claim()), "claimed with a marker");
         // The worker's session may have ended without its knowledge. Its claim is then gone, so
         // another worker may rightly hold or have finished the item.
@@ -111,6 +117,7 @@ impl Worker<WorkScript> {
         let entry = delivery.item().path();
         let session = delivery.session();
         let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
+        // `unsettled` lists the deliveries that workers are processing. This one is not yet in it.
         let held_deliveries = self.shared.unsettled.all();
         let other = held_deliveries.into_iter().find(|other| {
             other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
@@ -150,13 +157,14 @@ impl Worker<WorkScript> {
     /// operator interfered. A refusal is possible even after the faults have stopped, because the
     /// session may have ended earlier without the client knowing.
     ///
-    /// `czxid` is that of `entry`.
+    /// `refused` is any result but `Done`. `czxid` is that of `entry`. `session` made the claim.
     pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, czxid: Zxid, claim: &str, session: SessionId) {
         let history = self.shared.history.borrow();
         let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
         let operator_deleted = |path| history.operator_deletes.contains(path);
         let was_hidden_by_acl = |path| self.oracle(|oracle| oracle.was_hidden_since(path, czxid));
         let (counter, is_allowed) = match refused {
+            // The claim was lost before the acknowledgement, which has changed nothing.
             Settled::ClaimLost => ("ack refused", has_session_ended || operator_deleted(claim)),
             // After a lost reply, an ACL may hide whether the entry or the claim is gone.
             Settled::Unknown => {

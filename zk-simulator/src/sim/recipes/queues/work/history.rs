@@ -22,6 +22,7 @@ pub(super) struct ItemRecord {
     pub(super) id: Option<&'static str>,
     /// Whether the process allowed it to be put twice.
     pub(super) may_duplicate: bool,
+    /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many entries were created for it. Requeueing does not count.
     pub(super) times_put: usize,
@@ -53,6 +54,8 @@ impl History {
         text
     }
 
+    /// Checks one committed change. `script` has the run's settings: the `paths` of each queue, and
+    /// `max_claims`, which is `None` if an item may be claimed any number of times.
     pub(super) fn check(&mut self, script: &WorkScript, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         match change.kind {
             WatchedEventKind::NodeCreated => self.check_created(script, change, oracle),
@@ -109,6 +112,7 @@ impl History {
         // `deed` looks up a committed transaction.
         let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
+        // `None` means that the entry had no claim.
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
         // Suppose that an operator deletes worker A's claim, and worker B claims the item. A may
         // mistake B's claim for its own, and delete it. With `max_claims`, this cannot happen: B
@@ -122,12 +126,14 @@ impl History {
     }
 
     /// Checks that no item is lost, that no client waits in vain, and that no claim is left.
+    /// Runs once, after the faults have ended and the clients have had time to finish.
     pub(super) fn check_at_rest(&self, script: &WorkScript, oracle: &Oracle) -> Result<(), Violation> {
         for paths in &script.paths {
             let queue = paths.queue;
             let entries = oracle.children(&paths.entries).map(|path| (item_text(oracle.data(path)), path));
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
             // No worker may still be waiting in `take` while its queue has an item.
+            // A take's `value` is the path of its queue.
             let waiting_take = script.clients.waiting_takes.all().into_iter().find(|take| take.value == queue);
             if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
@@ -144,6 +150,8 @@ impl History {
                 ensure(item.times_put == 0 || is_accounted_for, "lost", || {
                     format!("{text} was put, but never delivered")
                 })?;
+                // A successful put must have created an entry. One that certainly failed must not,
+                // unless it `may_duplicate`.
                 check_put(text, item.outcome.as_ref(), item.may_duplicate, item.times_put)?;
             }
         }

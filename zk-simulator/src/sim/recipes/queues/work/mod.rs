@@ -8,7 +8,9 @@
 //! have ended, they acknowledge each item at once, to drain the queues. [`history`] and
 //! [`deliveries`] have the checks.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
+//! is the state that all processes have in common. `check_at_rest` runs once, after the faults have
+//! ended and the clients have had time to finish.
 
 mod deliveries;
 mod history;
@@ -94,6 +96,7 @@ impl Workload for WorkQueues {
     }
 }
 
+/// The path of a queue, and the parents of its three kinds of nodes.
 struct QueuePaths {
     queue: &'static str,
     entries: String,
@@ -118,6 +121,7 @@ impl QueuePaths {
 }
 
 struct WorkScript {
+    /// The sessions of each process, the waiting takes, and whether takes come in bursts.
     clients: Clients,
     history: RefCell<History>,
     /// The deliveries that consumers are working on.
@@ -127,18 +131,20 @@ struct WorkScript {
     /// The queue length above which consumers cache the child list.
     keep_list_threshold: usize,
     /// How often an item is claimed before it is diverted to the dead letters.
+    /// `None` means no limit.
     max_claims: Option<u32>,
 }
 
 impl Script for WorkScript {
     const CHECK: &'static str = "queue";
+    // One client in eight ends when its session expires, instead of starting a new session.
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
-        let number = worker.number();
+        let process = worker.number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.record_sessions(number, states).await });
+        worker.spawn(async move { shared.clients.record_sessions(process, states).await });
         for (queue_index, paths) in worker.shared.paths.iter().enumerate() {
             // Servers delete empty containers, and consumers recreate them. That cycle would keep
             // the run from coming to rest.
@@ -196,6 +202,7 @@ impl Worker<WorkScript> {
         _ = self
             .repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(queue_index, &queue).await)
             .await;
+        // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -207,6 +214,7 @@ impl Worker<WorkScript> {
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
+            // `put_again` retries a put whose outcome is unknown.
             queue = map_queue!(queue, Plain | Ids, queue => queue.put_again());
         }
         let (texts, outcome) = self.put_new_items(&self.shared.paths[queue_index], &queue, may_duplicate).await;
@@ -225,10 +233,13 @@ impl Worker<WorkScript> {
         queue: &AnyQueue,
         may_duplicate: bool,
     ) -> (Vec<String>, Option<Result<Put, Error>>) {
+        // Records an item, and returns unique data for it. Only items of an `IdQueue` have an `id`.
         let add_item = |id| {
             let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
             self.shared.history.borrow_mut().add(self.number(), item)
         };
+        // `self.put` cancels the call after `max_polls` polls. One put in ten gets such a limit.
+        // The first argument of `self.put` is where an injected quota or ACL may justify an error.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 10, max_polls: 10 });
         match queue {
             AnyQueue::Ids(queue) => {
@@ -312,6 +323,7 @@ impl Worker<WorkScript> {
                 self.process_delivery(paths, delivery).await;
                 return true;
             }
+            // The take found no item, timed out, or was cancelled.
             Ok(None) => {
                 let is_same_session = session.is_some() && self.client.session() == session;
                 if matches!(attempt, Attempt::Try) && is_same_session {
@@ -346,6 +358,7 @@ impl Worker<WorkScript> {
             return self.ack(paths, delivery).await;
         }
         // Lets `check_delivery` notice if another consumer gets the same item meanwhile.
+        // The returned guard dereferences to the delivery, and `into_value` gives it back.
         let unsettled = self.shared.unsettled.add(self, delivery);
         self.maybe_delete_claim_or_entry(&unsettled).await;
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
@@ -366,6 +379,9 @@ impl Worker<WorkScript> {
             }
             1 | 2 => _ = self.call_and_count(&[paths.queue], "nacked", delivery.nack()).await,
             3 => {
+                // `checked_call` returns `None` after an error. It also fails the run, unless the
+                // client has ended, or an injected quota or ACL on the given subtree explains the
+                // error.
                 let settled = self.checked_call(&[paths.queue], delivery.requeue_at_tail()).await;
                 self.count_if(settled == Some(Settled::Done), "requeued");
             }
@@ -386,16 +402,16 @@ impl Worker<WorkScript> {
 
     async fn ack(&self, paths: &QueuePaths, delivery: Delivery) {
         let entry = delivery.item().path().to_owned();
-        let id = delivery.item().id();
+        let czxid = delivery.item().id();
         let claim = delivery.claim().to_owned();
         let session = delivery.session();
         let scope = self.call_scope(&[paths.queue]);
         match delivery.ack().await {
-            Ok(Settled::Done) => self.check_acked(entry, id),
+            Ok(Settled::Done) => self.check_acked(entry, czxid),
             // The reply was lost, and a server has refused the resent ack. The first server may
             // still forward the original to the leader, so the client cannot know the outcome.
             Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
-            Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
+            Ok(refused) => self.check_refusal(&refused, &entry, czxid, &claim, session),
             Err(error) => self.check_error(&scope, &error),
         }
     }
