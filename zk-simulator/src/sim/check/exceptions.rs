@@ -30,6 +30,7 @@ use zk_proto::{Instant, SessionId, code::ErrorCode, path};
 /// whole life counts as one call.
 #[derive(Clone, Debug)]
 pub(crate) struct CallScope {
+    /// The number of the simulated process. Each process has one client.
     pub(crate) process: u32,
     /// The roots of the subtrees that the call uses. A root `/a` also stands for siblings such as
     /// `/a-claims`, and for its ancestors, which the call may create.
@@ -43,6 +44,7 @@ impl CallScope {
         let is_used = |root: &String| {
             let is_descendant_or_sibling =
                 refused.path.strip_prefix(root).is_some_and(|rest| rest.starts_with(['/', '-']));
+            // `ancestors` includes `root` itself.
             let is_root_or_ancestor = path::ancestors(root).any(|above| above == refused.path);
             is_descendant_or_sibling || is_root_or_ancestor
         };
@@ -65,6 +67,7 @@ pub(crate) struct Refused {
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog {
     refused: Vec<Refused>,
+    /// When connections ended while their connect requests were still unanswered.
     unanswered_handshakes: BTreeMap<SessionId, Vec<Instant>>,
 }
 

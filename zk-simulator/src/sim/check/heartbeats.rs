@@ -25,6 +25,7 @@ const LONG_SILENCE_PERCENT: u32 = 65;
 /// The last heartbeat of a session.
 #[derive(Clone, Copy, Debug)]
 struct Heartbeat {
+    /// The negotiated session timeout.
     timeout: Duration,
     at: Instant,
     /// The server that got it; `None` for the handshake, which the leader itself answers.
@@ -52,6 +53,7 @@ impl Heartbeats {
         self.by_session.insert(session, heartbeat);
     }
 
+    /// Records that bytes of a session have reached `server`. Any request counts as a heartbeat.
     pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
         // A server that is cut off cannot report this heartbeat to the leader.
         let is_lost = self.cut_off.contains(&server);

@@ -2,6 +2,8 @@
 //! trees agree with the committed history (the `Oracle`), and nothing is left behind.
 //!
 //! The short strings, such as `"validity"` and `"rest"`, name the failed check in a `Violation`.
+//!
+//! `process` is the number of a simulated process, which has one client.
 
 use std::time::Duration;
 
@@ -15,6 +17,9 @@ use crate::sim::{
 };
 
 /// Checks that a client no longer relies on `session`, which the servers have expired by `now`.
+///
+/// `valid_until` is the time up to which the client believes that the session cannot expire. With
+/// `None`, it does not rely on the session at all.
 pub(crate) fn check_validity(
     process: u32,
     session: SessionId,
@@ -85,6 +90,8 @@ pub(crate) fn check_expiry_was_unavoidable(process: u32, expired: Expired) -> Re
 /// Checks that the tree of every server equals the one that results from the history.
 pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Violation> {
     let violation = |what: String| Violation::new("history", what);
+    // Each server must be serving, and agree with the committed tree that `ensemble` keeps. The
+    // rest compares that tree with `oracle`, which is built independently of the server's code.
     if let Some(server) = ensemble.diverged_server() {
         return Err(violation(format!("server S{server} does not serve the committed state")));
     }
@@ -94,6 +101,7 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
     for path in ensemble.paths() {
         let node = ensemble.node(&path);
         let state = oracle.node(&path);
+        // `is_shown_by` compares the zxids, versions, owner, child count and data length.
         let is_same = match (&node, state) {
             (Some(node), Some(state)) => state.is_shown_by(&node.stat) && state.data == node.data,
             (None, None) => true,
@@ -107,6 +115,7 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
     // `outcomes` counts the slots that the client has reserved for the results of requests.
+    // `backlog` counts the requests in the send queue.
     let Inspection { backlog, in_flight, slots: [outcomes, ..], .. } = inspection;
     ensure(*backlog == 0 && *in_flight == 0 && *outcomes == 0, "rest", || {
         format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots")

@@ -73,6 +73,8 @@ struct Exchange {
 }
 
 impl Mechanism for Exchange {
+    /// Returns the client's next step. After `SendLast`, any answer completes the exchange. `Abort`
+    /// closes the connection and retries on another, whereas `Fail` ends the session.
     fn step(&mut self, _token: Option<Bytes>) -> Step {
         self.steps += 1;
         match (self.sasl, self.steps) {

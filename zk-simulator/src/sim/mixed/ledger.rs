@@ -37,6 +37,7 @@ impl WriteOutcome {
 #[derive(Clone, Debug)]
 struct Write {
     process: u32,
+    /// Describes the write in messages, such as `set /a`.
     what: String,
     outcome: WriteOutcome,
 }

@@ -42,6 +42,7 @@ impl Workload for Mixed {
         "mixed"
     }
 
+    /// The cases that must each occur with some seed. Tasks report them with `process.count`.
     fn counters(&self) -> &'static [&'static str] {
         &[
             "close",
@@ -96,6 +97,7 @@ struct MixedApp {
 }
 
 impl Application for MixedApp {
+    /// Draws the client settings of a new process. Each process has one client.
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
         let rng = &mut self.rng;
         let mut builder = builder.limits(draw_limits(rng));
@@ -120,6 +122,7 @@ impl Application for MixedApp {
             builder = builder.on_expiry(OnExpiry::End);
         }
         if rng.once_in(4) {
+            // A persistent watch with more unread events than this replaces them with a `Resync`.
             builder = builder.watcher_queue(rng.between(1, 3));
         }
         match self.shared.borrow_mut().tickets.pop() {
@@ -163,6 +166,7 @@ impl Application for MixedApp {
         Ok(())
     }
 
+    /// Called after the simulator has killed a process, with all its tasks.
     fn killed(&mut self, process: u32) {
         self.shared.borrow_mut().ledger.killed(process);
         // Dropping a watcher calls into the client, so do that only after the borrow has ended.
@@ -184,6 +188,7 @@ fn draw_limits(rng: &mut Rng) -> Limits {
         limits.send_frame_bytes = 5_000;
     }
     if rng.once_in(2) {
+        // The size of a `setWatches` frame.
         limits.watch_chunk_bytes = rng.between(10, 80);
     }
     limits
@@ -215,6 +220,7 @@ async fn answer_challenges(process: Process, client: Client) {
             client.answer_sasl(challenge.link, Step::Send("token".into()));
         }
     };
+    // Stops at `Leaving`, the last phase of a run, in which all processes must end.
     until_phase(&process, Phase::Leaving, answering).await;
 }
 
@@ -224,6 +230,7 @@ async fn poll_watches(actor: Actor) {
     let mut states = client.states();
     let mut leave = pin!(process.reached(Phase::Leaving));
     poll_fn(|cx| {
+        // The set wakes this task when a watch is added or has an event.
         watch_set.borrow_mut().waker = Some(cx.waker().clone());
         check_ready_events(process, watch_set, client.session());
         // Another task can stop this one with `WatchSet::ask_to_close`.
@@ -255,20 +262,24 @@ async fn poll_watches(actor: Actor) {
 /// of earlier sessions have ended.
 fn check_ready_events(process: &Process, watch_set: &RefCell<WatchSet>, current_session: Option<SessionId>) {
     let checked = watch_set.borrow_mut().poll_events(process, current_session);
+    // Fails the run on a violation.
     process.expect(checked);
 }
 
 /// Reads the node of a persistent watch after a `Resync` event, so that the checks of its events
 /// can resume.
 async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, resync: Resync) {
-    let path = watch_set.borrow().path(resync.watch);
-    let Some((chroot, path)) = path else { return };
+    // `None` if the watch has been removed meanwhile.
+    let location = watch_set.borrow().path(resync.watch);
+    let Some((chroot, path)) = location else { return };
     // `chroot` is a `Chroot`, not an `Option`: `is_none` means that it is `/`.
     let client = if chroot.is_none() { Ok(client) } else { client.chroot(chroot.as_str()) };
     let Ok(client) = client else { return };
+    // `check_at_rest` reports this read as hung unless `end_call` follows.
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());
     let read = loop {
         let read = client.exists(&path).resend().await;
+        // A refusal is an error of an injected fault: throttling, a quota or an ACL change.
         let is_refused = read.as_ref().is_err_and(|error| process.is_refusal(error));
         if !is_refused || client.sleep(RETRY_BACKOFF).await.is_err() {
             break read;

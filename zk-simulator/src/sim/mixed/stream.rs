@@ -51,6 +51,7 @@ pub(super) struct Stream {
     /// Whether one extra `NodeChildrenChanged` is allowed after a resync. If the watch has missed a
     /// child change, the client may notice the new `cversion` later, and report the change then.
     allows_late_child_event: bool,
+    /// How many resyncs have begun. The caller uses it to ignore the read of an earlier resync.
     pub(super) resyncs: u64,
 }
 
@@ -234,6 +235,9 @@ impl Stream {
     }
 
     /// Returns the event that the watch must report for a change, if any.
+    ///
+    /// A `Change` is the creation, deletion or data change of one node, so this derives the
+    /// parent's `NodeChildrenChanged` from it.
     fn event_for(&self, change: &Change) -> Option<(WatchedEventKind, String)> {
         let Change { path, kind, .. } = change;
         if path.as_ref() == self.path {

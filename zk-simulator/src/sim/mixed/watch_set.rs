@@ -2,6 +2,9 @@
 //!
 //! Each watch keeps the state that its owner read when it set the watch. The checks compare that
 //! with the committed history (`Oracle`): every event needs a change, and every change an event.
+//!
+//! `process.oracle` reads that history. `process.count_in` and `process.note` only feed the
+//! coverage counters and the trace.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -59,6 +62,7 @@ struct ActiveWatch {
 /// A `Resync` event of a persistent watch, after which its owner must read the node again.
 #[derive(Clone, Copy)]
 pub(super) struct Resync {
+    /// The key of the watch in `WatchSet::active`.
     pub(super) watch: u64,
     /// How many such events the watch has had, this one included.
     number: u64,
@@ -74,6 +78,7 @@ pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
     /// Wakes the task that polls the watches. Without that task, `poll_events` does nothing.
     pub(super) waker: Option<Waker>,
+    /// The polling task takes these and starts a read for each. Its success calls `finish_resync`.
     pub(super) pending_resyncs: Vec<Resync>,
     /// Whether the watches are no longer polled.
     pub(super) is_closed: bool,
@@ -152,10 +157,13 @@ impl WatchSet {
     /// Removes the watches that have missed an event because an ACL denied reading the node. Such a
     /// watch guarantees nothing more.
     fn remove_withheld(&mut self, oracle: &Oracle) {
+        // `withheld_since` returns the paths of the events that servers have suppressed that way.
         self.active.retain(|_, active| !oracle.withheld_since(active.since).any(|path| active.depends_on(path)));
     }
 
     /// Takes and checks all events that are ready.
+    ///
+    /// If `current_session` is given, also checks that the watches of earlier sessions have ended.
     pub(super) fn poll_events(
         &mut self,
         process: &Process,
@@ -209,7 +217,8 @@ impl WatchSet {
         Ok(())
     }
 
-    /// Checks that no watch has missed a change, once the run is at rest.
+    /// Checks that no watch has missed a change. Runs *at rest*: when faults have ended, and
+    /// clients have had time to finish.
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
         for active in self.active.values_mut() {
@@ -222,6 +231,7 @@ impl WatchSet {
                 }
                 KnownState::Everything(stream) => {
                     stream.check_reported_up_to(oracle.last(), oracle)?;
+                    // By now, the owner must have read the node again after its last `Resync`.
                     !stream.is_resyncing()
                 }
             };

@@ -22,6 +22,7 @@ pub(super) struct Reply<'a> {
 }
 
 impl Reply<'_> {
+    /// Returns a description of the mismatch, if there is one. `body` follows the reply header.
     pub(super) fn check_consistency(&self, body: Decoder) -> Result<(), String> {
         match self.err {
             ErrorCode::Ok => self.check_success(body),
@@ -62,6 +63,7 @@ impl Reply<'_> {
     fn check_stat(&self, stat: &Stat) -> Result<(), String> {
         let Self { op, path, zxid, .. } = *self;
         let node = self.committed_node();
+        // `is_shown_by` compares the zxids, versions, owner, child count and data length.
         if node.is_some_and(|node| node.is_shown_by(stat)) {
             return Ok(());
         }
@@ -119,11 +121,13 @@ impl Reply<'_> {
         Err(format!("a write of {path} was answered with {zxid}, of which the history says {transaction:?}"))
     }
 
+    /// Returns whether the reply's transaction belongs to its session, and has changed anything.
     fn has_taken_effect(&self) -> bool {
         let transaction = self.oracle.deed(self.zxid);
         transaction.is_some_and(|transaction| transaction.session == self.session && transaction.is_effective)
     }
 
+    /// Returns the node as of the reply's zxid, or `None` if it did not exist then.
     fn committed_node(&self) -> Option<&NodeState> {
         self.oracle.node_at(self.path, self.zxid)
     }

@@ -63,6 +63,7 @@ enum Stage {
     OutOfOrder,
 }
 
+/// The state of one connection. `check_request` and `check_reply` update it with each frame.
 #[derive(Debug, Default)]
 struct ConnectionChecker {
     id: u32,
@@ -87,7 +88,10 @@ struct ConnectionChecker {
     required_credentials: BTreeSet<Bytes>,
     /// The credentials that the client has presented.
     credentials: BTreeSet<Bytes>,
+    /// Whether the client has written a request other than a ping, auth, SASL, `closeSession`, or a
+    /// `setWatches` with `SET_WATCHES_XID`.
     has_sent_application_request: bool,
+    /// The last zxid that the client claimed to have seen, in its connect request.
     connect_request_zxid: Zxid,
     /// The lowest zxid from which `setWatches` may restore watches on this connection.
     min_set_watches_zxid: Zxid,
@@ -159,6 +163,7 @@ impl ConnectionChecker {
 
 #[derive(Debug, Default)]
 pub(crate) struct WireChecker {
+    /// The open connections, by the `id` that the methods take. Bytes of closed ones are ignored.
     connections: BTreeMap<u32, ConnectionChecker>,
     /// The committed history.
     pub(crate) oracle: Oracle,
@@ -190,6 +195,7 @@ struct ClientRecords {
 /// The time, and where events are recorded.
 pub(crate) struct Recorder<'a> {
     pub(crate) now: Instant,
+    /// Counts the cases that the run has exercised, by category and name.
     pub(crate) coverage: &'a mut Coverage,
     pub(crate) trace: &'a mut Trace,
 }
@@ -246,6 +252,7 @@ impl WireChecker {
             connection.check_reply(frame, oracle, clients, &mut recorder)?;
             let Stage::Open(session) = &connection.stage else { continue };
             if !was_open {
+                // This frame was the connect response. The connect request counts as a heartbeat.
                 heartbeats.connected(*session, connection.timeout, connection.connect_requested_at);
             }
             if connection.is_read_only {
@@ -323,6 +330,7 @@ impl WireChecker {
         &self.clients.refusal_log
     }
 
+    /// Returns whether a client has written `closeSession` for this session.
     pub(crate) fn is_closing(&self, session: SessionId) -> bool {
         self.clients.closing.contains(&session)
     }

@@ -1,5 +1,7 @@
 //! Extracts from a reply the paths that a server has refused because of an injected [`Refusal`]:
 //! throttling, a quota or an ACL change.
+//!
+//! `InFlight` is the request that the reply answers: its operation, its path and its encoded body.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -19,8 +21,8 @@ impl InFlight {
             return if is_refusal(err) { vec![(self.path.clone(), err)] } else { Vec::new() };
         }
         // A reply with an error in its header may have no body, and then yields no codes.
-        let reply: MultiResponse = Decoder::new(reply.clone()).get().unwrap_or_default();
-        let codes = reply.entries.iter().map(|entry| match &entry.body {
+        let response: MultiResponse = Decoder::new(reply.clone()).get().unwrap_or_default();
+        let codes = response.entries.iter().map(|entry| match &entry.body {
             MultiResult::Error(error) => error.err,
             _ => ErrorCode::Ok,
         });

@@ -3,6 +3,10 @@
 //! Replies must come in the order of their requests, their zxids must not decrease, and their
 //! contents must agree with the committed history (`Oracle`). Facts that outlast a connection go
 //! into `ClientRecords`, for later checks.
+//!
+//! A `ConnectionChecker` follows one connection of the client with the number `self.process`. It
+//! has already seen the requests, and keeps the unanswered ones in `in_flight`. Pings and auth
+//! packets are only counted. `recorder` collects the trace and the coverage counters.
 
 use std::time::Duration;
 
@@ -33,12 +37,14 @@ impl ConnectionChecker {
             Stage::Open(session) => self.check_session_frame(session, frame, oracle, clients, recorder),
             // An injected fault has dropped a reply, so later ones cannot be matched to requests.
             Stage::OutOfOrder => Ok(()),
+            // No frame is due: there was no connect request, or the server has refused it.
             Stage::New | Stage::FourLetterWord | Stage::Refused => {
                 Err(self.violation("was told something that it did not ask"))
             }
         }
     }
 
+    /// `requested` is the session id in the connect request, which is 0 for a new session.
     fn check_connect_response(
         &mut self,
         requested: SessionId,
@@ -75,7 +81,8 @@ impl ConnectionChecker {
             return Ok(());
         }
         self.stage = Stage::Open(session);
-        // The client restores its watches anew on this connection.
+        // This set lists the clients whose `setWatches` was throttled on their latest connection.
+        // On this new connection, the client restores its watches anew.
         clients.throttled_set_watches.remove(&self.process);
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
@@ -130,6 +137,7 @@ impl ConnectionChecker {
         let header: ReplyHeader = self.decode(&mut input)?;
         let ReplyHeader { xid, zxid, err } = header;
         let Some(request) = self.take_in_flight(xid, err) else {
+            // A mismatch is expected if the simulator has dropped an earlier reply in transit.
             if self.has_dropped_reply {
                 self.stage = Stage::OutOfOrder;
                 return Ok(());
@@ -137,6 +145,7 @@ impl ConnectionChecker {
             return Err(self.violation(format!("a reply to xid {xid} out of order")));
         };
         // Other checks must accept the errors that injected throttling, quotas and ACLs cause.
+        // `refusals` returns each path of the request that got such an error.
         for (path, code) in request.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
             clients.refusal_log.handle_refusal(Refused {
                 process: self.process,
@@ -183,6 +192,8 @@ impl ConnectionChecker {
 
     /// Takes the request that a reply answers. It must be the oldest one, unless the server answers
     /// such requests ahead of others.
+    ///
+    /// Returns `None` if no request has this xid, or if the reply has wrongly overtaken another.
     fn take_in_flight(&mut self, xid: i32, err: ErrorCode) -> Option<InFlight> {
         let index = self.in_flight.iter().position(|request| request.xid == xid)?;
         // The server sends these replies without passing the request through its whole pipeline,

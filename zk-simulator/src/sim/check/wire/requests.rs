@@ -1,5 +1,10 @@
 //! Checks each frame that a simulated client writes: its place in the handshake, its xid, and the
 //! zxids that it claims to have seen.
+//!
+//! A `ConnectionChecker` follows one connection of the client with the number `self.process`. It
+//! also sees the replies, which advance `stage` beyond `Connecting` and empty `in_flight`.
+//! `clients` has the facts that outlast a connection. `recorder` collects the trace and the
+//! coverage counters.
 
 use std::time::Duration;
 
@@ -63,6 +68,7 @@ impl ConnectionChecker {
     ) -> Result<(), Violation> {
         // A session that began on a read-only server is local to that server. On another server,
         // the client asks for a new session (id 0), but may keep the zxid that it has seen.
+        // `read_only_zxid` is the last zxid that this client has seen on a read-only server.
         let follows_local_session = session == SessionId(0) && claimed == self.read_only_zxid;
         let received = clients.last_reply_zxid_of(session);
         if claimed != received && !follows_local_session {
@@ -93,6 +99,7 @@ impl ConnectionChecker {
             }
             (OpCode::Auth, AUTH_XID) => {
                 self.unanswered_auths += 1;
+                // The caller checks that known credentials precede all application requests.
                 self.credentials.insert(body);
                 return Ok(());
             }
@@ -101,11 +108,13 @@ impl ConnectionChecker {
                 self.check_set_watches(since, clients.last_reply_zxid_of(session))?;
             }
             // The session sends these two itself, so they do not count as application requests.
+            // `closing` tells other checks not to treat the end of this session as an expiry.
             (OpCode::CloseSession, _) => _ = clients.closing.insert(session),
             (OpCode::Sasl, _) => {}
             _ if xid <= 0 => return Err(self.violation(format!("writes {op} with xid {xid}"))),
             _ => self.has_sent_application_request = true,
         }
+        // `open_xids` has the positive xids of the unanswered requests.
         if xid > 0 && !self.open_xids.insert(xid) {
             return Err(self.violation(format!("writes xid {xid} again before it was answered")));
         }

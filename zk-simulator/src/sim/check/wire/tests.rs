@@ -91,6 +91,7 @@ impl Harness {
         }))
     }
 
+    /// Lets the client write a `getData` request for `/` with this xid.
     fn get(&mut self, xid: i32) -> Result<(), Violation> {
         let get = GetDataRequest { path: Some("/".into()), watch: false };
         self.request(xid, OpCode::GetData, &get)

@@ -27,9 +27,15 @@ const PATHS_IN_CHROOT: [&str; 4] = ["/", "/x", "/y", "/x/1"];
 
 #[derive(Clone)]
 pub(super) struct Actor {
+    /// The simulated process that runs this task. It provides random numbers (`below`, `millis`),
+    /// coverage counters (`count`) and the trace (`note`).
     pub(super) process: Process,
+    /// A handle to the process's client. `root().is_none()` means that it has no chroot.
     pub(super) client: Client,
+    /// Shared by all processes: the `ledger` of their calls and writes, and the `tickets` with
+    /// which they can resume detached sessions.
     pub(super) shared: Rc<RefCell<Shared>>,
+    /// The watches of all tasks of this process.
     pub(super) watch_set: Rc<RefCell<WatchSet>>,
 }
 
@@ -40,8 +46,10 @@ impl Actor {
         let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_IN_CHROOT[1..] };
         let sent: Vec<_> = paths.iter().map(|path| self.client.create(path, "").send()).collect();
         sent.into_iter().for_each(ResponseFuture::detach);
+        // `Trouble` is the phase in which the simulator injects faults.
         while self.process.phase() == Phase::Trouble {
             let pause = self.process.rng(|rng| if rng.once_in(3) { rng.millis(0, 2_000) } else { rng.millis(0, 60) });
+            // The sleep fails once the client has ended.
             if self.client.sleep(pause).await.is_err() || self.step().await.is_break() {
                 return;
             }

@@ -2,6 +2,10 @@
 //!
 //! Each call gets a random `CallMode`, which sets, among other things, its timeout and whether it
 //! is pinned to the current session.
+//!
+//! An `Actor` is one task of a simulated process. `self.call(label, call, mode)` makes a call, and
+//! checks that it ends in time. The label only appears in traces and messages. `process.below(n)`
+//! draws a random number below `n`.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -64,6 +68,8 @@ impl Actor {
             6 => _ = self.call("list plainly", client.request(GetChildren::new(path)), mode).await,
             7 => {
                 let payload = self.unique_payload();
+                // `checked_write` looks for the unique payload in the committed history, to check
+                // that the write was applied as often as its result says.
                 let create = Create(Create2::new(path, payload.clone()));
                 _ = self.checked_write(format!("create {path} plainly"), &payload, client.request(create), mode).await;
             }
@@ -116,6 +122,8 @@ impl Actor {
             return;
         }
         for path in paths {
+            // `oracle` is the committed history. `states` returns every state that the node had
+            // between two zxids, with `None` where it did not exist. `server_path` adds the chroot.
             let was_own = self.process.oracle(|oracle| {
                 oracle
                     .states(&self.server_path(path), Zxid(0), oracle.last())

@@ -2,6 +2,17 @@
 //! its [`WatchSet`](crate::sim::mixed::watch_set::WatchSet).
 //!
 //! Most calls draw a random *mode*, which may cancel the call or ignore its result.
+//!
+//! An `Actor` is one task of a simulated process. Its reads use these helpers:
+//!
+//! | helper | effect |
+//! |---|---|
+//! | `known_before_call` | returns the client's current session and last seen zxid |
+//! | `call_in_random_mode` | returns `None` if the call failed, was cancelled or was ignored |
+//! | `check_against_history` | checks that the node had this state, at that zxid or later |
+//! | `process.fail` | fails the run, with the name of a check and a message |
+//!
+//! If the session has changed during the call, `check_against_history` accepts older states too.
 
 use zk_proto::{
     client::{Error, Watcher},
@@ -22,6 +33,7 @@ impl Actor {
     pub(super) async fn get_data(&self, path: &str) {
         let before = self.known_before_call();
         let call = self.client.get_data(path);
+        // `resend` asks the client to resend the read if the connection is lost before the reply.
         let call = if self.process.once_in(3) { call.resend() } else { call };
         match self.call(&format!("get {path}"), call, self.draw_call_mode()).await {
             CallOutcome::Returned(Ok((data, stat))) => {
@@ -85,10 +97,12 @@ impl Actor {
 
     /// Checks that a read after a sync sees everything that was committed before the sync.
     pub(super) async fn read_after_sync(&self, path: &str) {
+        // The last zxid that the ensemble has committed.
         let committed = self.process.oracle(|oracle| oracle.last());
         let session = self.client.session();
         let sync = self.client.sync(path).send();
         let read = self.client.exists(path).send();
+        // `track_pending` makes the run report these calls if they hang.
         match self.track_pending("sync and read", async { (sync.await, read.await) }).await {
             // A sync orders only the later requests of its own session.
             (Ok(()), Ok(stat)) if session.is_some() && session == self.client.session() => {
@@ -157,6 +171,9 @@ impl Actor {
     }
 
     /// Hands a watcher to the `WatchSet`, which checks its events against the `known` state.
+    ///
+    /// `known` identifies by zxids what the read has shown. For a persistent watch, it is
+    /// `Everything`, with a `Stream` that checks the whole sequence of events.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }
@@ -164,9 +181,9 @@ impl Actor {
     pub(super) async fn watch_persistently(&self, path: &str) {
         self.make_room();
         let is_recursive = self.process.once_in(2);
-        let mode = if is_recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
+        let watch_mode = if is_recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         let before = self.known_before_call();
-        let call = self.client.add_watch(path, mode);
+        let call = self.client.add_watch(path, watch_mode);
         if let Some(watcher) = self.call_in_random_mode(&format!("add watch on {path}"), call).await {
             let server_path = self.server_path(path);
             // The `Stream` expects events for the changes after this zxid.

@@ -4,6 +4,16 @@
 //! The shared ledger records each such value, and what the client was told about its write.
 //!
 //! `process.below`, `between` and `once_in` draw from the simulation's seeded random numbers.
+//!
+//! An `Actor` is one task of a simulated process. Its writes use these helpers:
+//!
+//! | helper | effect |
+//! |---|---|
+//! | `draw_call_mode` | chooses, among other things, whether to await, cancel or detach a call |
+//! | `record_write` | enters a value in the ledger |
+//! | `record_outcome` | checks that the value was committed as often as the result says |
+//! | `checked_write` | makes a call between those two; returns `Some` only for an awaited success |
+//! | `process.fail` | fails the run, with the name of a check and a message |
 
 use std::time::Duration;
 
@@ -24,7 +34,7 @@ use crate::sim::futures::now_or_never;
 use crate::sim::mixed::{doubles::UnsupportedRequest, ledger::WriteOutcome};
 
 impl Actor {
-    /// Creates `path` or one of three children of it, in a random mode.
+    /// Creates `path` or one of three children of it, with a random `CreateMode`.
     pub(super) async fn create(&self, path: &str) {
         let payload = self.unique_payload();
         let kind = self.process.below(10);
@@ -55,6 +65,8 @@ impl Actor {
             Some(version) => (format!("set {path} at version {version}"), call.version(version)),
             None => (format!("set {path}"), call),
         };
+        // The client's session and last seen zxid. Within that session, the reply must not show an
+        // older state.
         let before = self.known_before_call();
         if let Some(stat) = self.checked_write(what, &payload, call, self.draw_call_mode()).await {
             self.check_against_history(path, Observed::Data(&payload, &stat), &before);
@@ -78,6 +90,8 @@ impl Actor {
         // `checked_write` below records only the first payload in the ledger.
         let record_second_write = || self.record_write(&second_payload, "a part of a multi");
         let multi = self.client.multi();
+        // The last argument of `check`, `set_data` and `delete` is the expected version. `None`
+        // accepts any.
         let call = match kind {
             0 => multi.check(path, version).set_data(path, payload.clone(), None),
             1 => {
@@ -134,6 +148,7 @@ impl Actor {
         let mut later_success: Option<(usize, Zxid)> = None;
         for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
             let must_be_ready = later_success.is_some();
+            // `now_or_never` polls once, and returns `None` if there is no result yet.
             let result = if must_be_ready { now_or_never(pending) } else { Some(pending.await) };
             let Some(result) = result else {
                 self.process.fail(
@@ -159,8 +174,8 @@ impl Actor {
 
     /// Sends 12 reads at once. That overflows the send queue of clients with small limits.
     pub(super) async fn burst(&self, path: &str) {
-        let pending: Vec<_> = (0..12).map(|_| self.client.exists(path).send()).collect();
-        for pending in pending {
+        let reads: Vec<_> = (0..12).map(|_| self.client.exists(path).send()).collect();
+        for pending in reads {
             if let Err(error) = pending.await {
                 self.count_error(&error);
             }

@@ -6,7 +6,9 @@
 //! or if a member enters before it opens. If C arrives later, it joins the round by writing to its
 //! own node while A or B is still there.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated client runs several tasks. A `Worker` is one such task, and its `shared` is the
+//! `BarrierScript` of the run. It draws random numbers (`below`, `once_in`), counts the cases that
+//! the run has covered (`count`), and fails the run if a condition is false (`require`).
 
 mod single;
 
@@ -141,14 +143,17 @@ fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState>
 struct BarrierScript {
     rooms: RefCell<[RoomHistory; ROOMS.len()]>,
     /// The rooms that clients wait to enter.
+    /// A `Registry` lists a value until the guard that `add` returns is dropped.
     entering: Registry<&'static str>,
     /// The clients that may still create a plain barrier.
     setters: Registry<single::Setter>,
 }
 
 impl Script for BarrierScript {
+    /// The name under which violations are reported.
     const CHECK: &'static str = "barrier";
-    // It takes many server stalls to delay one of the writes that matter to a barrier.
+    // A late write is one that a stalled server commits after later requests of its session. It
+    // takes many stalls to delay one of the writes that matter to a barrier.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
@@ -159,6 +164,7 @@ impl Script for BarrierScript {
         }
     }
 
+    /// Runs once for each committed change, and updates the history of its room.
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         single::check_change(&self.setters, change, oracle)?;
         let parent = path::parent(&change.path);
@@ -174,7 +180,8 @@ impl Script for BarrierScript {
         Ok(())
     }
 
-    /// Checks that enough members were present at each new opening.
+    /// Checks that enough members were present at each new opening. Runs after each simulated
+    /// event.
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
         for (room, RoomSpec { path, required }) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
             for opening in &room.openings[room.checked_openings..] {
@@ -188,6 +195,8 @@ impl Script for BarrierScript {
 
     /// Checks that each remaining node belongs to a waiting client, and that clients still wait
     /// only because they are too few to open the room.
+    ///
+    /// Runs when faults have ended, and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for RoomSpec { path: room, required } in ROOMS {
             let members = oracle.children(room).filter(|path| !path.ends_with("/ready")).count();
@@ -214,6 +223,8 @@ impl Worker<BarrierScript> {
             _ = self.sleep_up_to_ms(600).await;
             self.leave(guard, path, &own_node).await;
         };
+        // Repeats the visit while faults are injected, then keeps the client open until the run
+        // ends.
         self.repeat_then_idle(Pause { max_ms: 600 }, visit).await;
     }
 
@@ -223,7 +234,8 @@ impl Worker<BarrierScript> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room_index].path);
-        // Lets `check_result` verify that a server really refused one of this call's requests.
+        // Notes the client, the time and the subtree of this call, so that `check_result` can
+        // verify that a server really refused one of its requests.
         let scope = self.call_scope(&[ROOMS[room_index].path]);
         // `Ok(None)` means that the call has timed out.
         let entered = match self.below(6) {
@@ -241,6 +253,8 @@ impl Worker<BarrierScript> {
             _ => until_phase(self, Phase::Leaving, barrier.enter()).await?.map(Some),
         };
         drop(entering);
+        // Returns `None` on an error. That also fails the run, unless the client has ended or an
+        // injected quota or ACL explains the error.
         let guard = self.check_result(&scope, entered)?;
         match &guard {
             Some(guard) => self.check_entered(room_index, guard, zxid_before),
@@ -293,6 +307,7 @@ impl Worker<BarrierScript> {
     }
 
     async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own_node: &str) {
+        // The run fails if this guard still exists when clients have had time to finish.
         let _hang_guard = self.detect_hang(format!("to leave as {own_node}"));
         match self.below(6) {
             0 => {
@@ -304,7 +319,10 @@ impl Worker<BarrierScript> {
                 self.count_if(was_cancelled, "gave up leaving");
             }
             _ => {
+                // True if `leave` has succeeded. `room` is the subtree in which an injected quota
+                // or ACL may explain an error, and `"left"` is the counter for a success.
                 if self.call_and_count(&[room], "left", guard.leave()).await {
+                    // `czxid_of` returns `None` if the committed tree has no such node.
                     self.require(self.czxid_of(own_node).is_none(), || {
                         format!("{own_node} has left and is still there")
                     });
