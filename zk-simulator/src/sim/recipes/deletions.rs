@@ -1,7 +1,8 @@
 //! The [`delete_recursive`] workload: several clients delete trees at the same time while others
 //! create nodes in them.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ impl Script for Deletions {
         worker.spawn(edit_randomly(worker.task.clone(), &TREES, &["a", "b", "c"], 3));
     }
 
+    /// Runs for each committed change. No unrelated node may be deleted.
     fn check_change(&self, change: &Change, _: &Oracle) -> Result<(), Violation> {
         let is_wrong = change.kind == WatchedEventKind::NodeDeleted && UNRELATED.contains(&&*change.path);
         ensure(!is_wrong, Self::CHECK, || format!("{} was deleted", change.path))
@@ -57,6 +59,7 @@ impl Worker<Deletions> {
                 self.delete_once(tree).await;
             }
         };
+        // Repeats `delete`, with random pauses, until the faults or the client have ended.
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 4_000 }, delete).await {
             return;
         }
@@ -68,15 +71,19 @@ impl Worker<Deletions> {
         self.wait_for_shutdown().await;
     }
 
-    /// Deletes a tree, and checks the result. Returns whether it was deleted.
+    /// Deletes a tree, and checks the result. Returns whether the call has succeeded.
     async fn delete_once(&self, tree: &str) -> bool {
         // After the `sync` below, the client's server knows all transactions up to this one.
         // A lagging server could otherwise report an existing tree as absent.
         let since = self.last_committed();
+        // The run fails if this guard still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to delete {tree}"));
+        // `resend` sends the `sync` again if the connection is lost.
         if self.client.sync(tree).resend().await.is_err() {
             return false;
         }
+        // `checked_call` returns `None` on an error. The error also fails the run, unless the
+        // client has ended, or an injected quota or ACL at or below `tree` explains it.
         let Some(count) = self.checked_call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
         self.count(match count {
             0 => "there was none",
@@ -94,6 +101,7 @@ impl Worker<Deletions> {
 /// many of its nodes were deleted as the call has reported (`count`). Other clients may delete
 /// more.
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
+    // `states` lists each state of the root between two zxids, with `None` for absence.
     let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
     ensure(was_absent, Deletions::CHECK, || format!("{tree} was there all the time"))?;
     // `ancestors` begins with the path itself, so the tree's root counts too.

@@ -7,7 +7,8 @@
 //! Once faults have ended, candidates stay in their elections. In the end, only the candidate with
 //! the oldest node may lead, and every observer must see it.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -31,7 +32,7 @@ use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 #[derive(Clone, Copy)]
 struct Election {
     path: &'static str,
-    /// The node to which leaders write their fencing tokens. `script` checks the order of the
+    /// The node to which leaders write their fencing tokens. The simulator checks the order of the
     /// tokens in every node whose path begins with `/guarded`.
     guarded: &'static str,
     /// The node in which `Candidate::epoch` numbers the terms: 1, 2, 3 and so on.
@@ -97,10 +98,12 @@ workload! {
     ],
 }
 
+/// The state that all processes share, as `self.shared`.
 #[derive(Default)]
 struct Participants {
     /// The candidates and observers that remain once faults have ended.
     remaining: RefCell<Vec<Participant>>,
+    /// The last committed content of each election's epoch node.
     last_epochs: [Cell<Epoch>; ELECTIONS.len()],
 }
 
@@ -160,6 +163,7 @@ impl Script for Participants {
         (0..ELECTIONS.len()).try_for_each(|index| self.check_election_at_rest(index, oracle))
     }
 
+    /// Runs after the simulator has killed the process with this number.
     fn killed(&self, process: u32) {
         self.remaining.borrow_mut().retain(|participant| participant.process != process);
     }
@@ -231,8 +235,10 @@ struct Campaign {
 impl Worker<Participants> {
     /// Observes elections until all processes must leave.
     async fn run_observer(self) {
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             let observation = self.observe(self.below(ELECTIONS.len()));
+            // `now` returns what the observer currently knows about the leader.
             let mut last_seen = observation.now();
             for _ in 0..self.between(1, 8) {
                 if let Ok(current) = self.timeout_up_to_ms(4_000, observation.changed(&last_seen)).await {
@@ -294,6 +300,7 @@ impl Worker<Participants> {
         let Election { path, layouts, .. } = ELECTIONS[election];
         let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
         // Every second client uses fast handover, so that both kinds contend with each other.
+        // `number()` identifies the process.
         let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
@@ -335,6 +342,7 @@ impl Worker<Participants> {
         current: &Leadership,
         latest_term: &mut Option<Term>,
     ) {
+        // Fails the run. "alternation" names this check in the report.
         let violation = |what: &str| self.fail("alternation", format!("{what}: {last_seen:?}, then {current:?}"));
         match current {
             Leadership::Leading(term) => {
@@ -349,6 +357,7 @@ impl Worker<Participants> {
                     }
                     Some(_) | None => self.count("leads"),
                 }
+                // `czxid_of` asks the oracle. `None` means that the node is already deleted.
                 let Some(czxid) = self.czxid_of(term.path()) else { return };
                 if u64::try_from(czxid.0) != Ok(term.fencing_token().0) {
                     violation("the token is not that of the node");
@@ -381,6 +390,7 @@ impl Worker<Participants> {
         if matches!(state, State::Connected { read_only: false, .. }) || !candidate.is_leading() {
             return;
         }
+        // The client trusts its session until `valid_until`. `driver_time` uses the same clock.
         let may_have_expired = match self.client.valid_until() {
             Some(valid_until) => valid_until < self.client.driver_time(),
             None => true,
@@ -406,7 +416,8 @@ impl Worker<Participants> {
             0 => _ = self.client.delete(term.path()).await,
             1 => delete_election(&self.client, election.path).await,
             2 => self.write_to_random_participant(candidate).await,
-            // As the leader:
+            // As the leader: `relinquish` ends the term, and `proclaim` sets the data of the
+            // leader's node.
             3 | 4 => candidate.relinquish(term),
             5 => _ = self.count_if(candidate.proclaim(term, b"proclaimed").await.is_ok(), "proclaimed"),
             6 | 7 => match candidate.epoch(term, election.epoch).await {
@@ -416,6 +427,7 @@ impl Worker<Participants> {
             },
             _ => {
                 let token = term.fencing_token().to_string();
+                // The transaction fails if the term's node is gone. `None` accepts any version.
                 self.count_guarded_write(candidate.transaction(term).set_data(election.guarded, token, None).await);
             }
         }
@@ -453,6 +465,7 @@ impl Worker<Participants> {
 
     /// Cancels `lead` at any moment, even while the node is being created.
     async fn lead_and_cancel(&self, campaign: &Campaign) {
+        // Drops the call after fewer than 12 polls, and returns `None` if it had not finished.
         let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
         let led = self.client.timeout(self.millis(1, 3_000), led).await;
         let was_cancelled = matches!(led, Ok(None));

@@ -4,7 +4,8 @@
 //! A lost reply must not fail such a call. When it succeeds, the node is in the requested state,
 //! and stays so until the task's next call: no lost attempt may land later.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
 
@@ -25,6 +26,7 @@ workload! {
 
 impl Script for IdempotentWrites {
     const CHECK: &'static str = "idempotent";
+    /// Stalls servers often, so that a lost write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
@@ -50,13 +52,16 @@ impl Worker<IdempotentWrites> {
         let mut nodes = 0;
         let write_next = async || {
             nodes += 1;
+            // The path consists of the numbers of the process, of its task, and of the task's node.
             self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
         };
         self.repeat_then_idle(Pause { max_ms: 500 }, write_next).await;
     }
 
     async fn write_until_error(&self, path: &str) {
+        // `None` while the node does not exist.
         let mut stat: Option<Stat> = None;
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             let step = match (stat, self.below(3)) {
                 (None, _) => Step::Create,
@@ -74,8 +79,12 @@ impl Worker<IdempotentWrites> {
         }
     }
 
+    /// Makes one write, and checks its result. `Ok(None)` means that the node was deleted.
     async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
+        // The run fails if this guard still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("for {step:?} of {path}"));
+        // Records the process, the path and the start time, which identify the requests of this
+        // call.
         let scope = self.call_scope(&[path]);
         let data = format!("{:?}", self.now());
         let zxid_at_call = self.last_committed();
@@ -95,7 +104,9 @@ impl Worker<IdempotentWrites> {
         result
     }
 
-    /// Fails the run unless an injected fault or the end of the client explains `error`.
+    /// Fails the run unless an injected fault or the end of the client explains `error`. An
+    /// *injected refusal* is an error, such as `NoAuth`, that the simulator made a server return to
+    /// a request in `scope`.
     fn check_failed_write(&self, scope: &CallScope, path: &str, zxid_at_call: Zxid, error: &Error) {
         let is_explained = if error.is_certainly_not_applied() {
             self.check_unchanged(path, zxid_at_call);
@@ -104,7 +115,7 @@ impl Worker<IdempotentWrites> {
             self.is_injected_refusal(scope, error)
         } else {
             // The outcome stays unknown if the server refuses the resent write, or the read that
-            // would show whether it was applied.
+            // would show whether it was applied. The call then fails with `Error::Lost`.
             let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
             matches!(error, Error::Lost)
                 && (was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::QuotaExceeded))

@@ -4,7 +4,8 @@
 //! The create of that `set` must not be applied afterwards. The one exception is a *late write*: a
 //! stalled server holds the create back, and delivers it after the session's later requests.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -20,10 +21,17 @@ use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
 const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
 
+/// One wait in six is dropped, after fewer than ten polls.
 const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
 /// Tracks whether one client may still create one barrier. The `Registry` wraps it in an entry
 /// whose `task` field identifies that client.
+///
+/// | `has_unresolved_set` | `late_write_session` | a create by this client is allowed |
+/// |---|---|---|
+/// | true | any | always |
+/// | false | its current session | once, as a late write |
+/// | false | `None`, or an earlier session | never |
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
@@ -33,7 +41,8 @@ pub(super) struct Setter {
     late_write_session: Cell<Option<SessionId>>,
 }
 
-/// Checks that the client that has created a barrier was still allowed to do so.
+/// Checks that the client that has created a barrier was still allowed to do so. Runs for each
+/// committed change.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = author_of(oracle, *zxid);
@@ -58,6 +67,7 @@ impl Worker<BarrierScript> {
 
     /// Sets and removes barriers, and writes to them, which must not let a waiter pass.
     pub(super) async fn set_and_remove_barriers(self) {
+        // All processes share `shared.setters`. It lists these entries until they are dropped.
         let setters = BARRIERS.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
         let operate = async || self.make_random_call(&setters[self.below(BARRIERS.len())]).await;
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 1_500 }, operate).await {
@@ -65,8 +75,9 @@ impl Worker<BarrierScript> {
         }
         // Faults have ended, and all waiters must pass. Other clients may still finish a `set`, so
         // keep removing barriers. That cannot hide a barrier that reappears: `check_change` reports
-        // it.
+        // it. `Leaving` is the shutdown at the end of the run.
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await.is_ok() {
+            // `czxid_of` returns `Some` if the node exists in the committed tree.
             for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
                 self.remove(setter, &self.barrier(setter.path)).await;
             }
@@ -90,6 +101,8 @@ impl Worker<BarrierScript> {
     async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
         let had_unresolved_set = setter.has_unresolved_set.get();
         setter.has_unresolved_set.set(true);
+        // `checked_call` returns `None` on an error. The error also fails the run, unless the
+        // client has ended, or an injected quota or ACL at or below the barrier's path explains it.
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
         // The outer `None` means cancelled, and the inner one failed.
         let is_set = outcome.flatten().is_some();
@@ -133,10 +146,12 @@ impl Worker<BarrierScript> {
 
     /// Waits at random barriers, and checks that each was open at some point during the wait.
     pub(super) async fn wait_at_barriers(self) {
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             let path = self.choose(&BARRIERS);
             let barrier = self.barrier(path);
             let zxid_before = self.last_committed();
+            // The run fails if this guard still exists long after faults have ended.
             let hang_guard = self.detect_hang(format!("to pass {path}"));
             let scope = self.call_scope(&[path]);
             let passed = cancel_after_polls(barrier.wait(), self.draw_poll_limit(CANCEL_WAIT)).await;
@@ -145,6 +160,7 @@ impl Worker<BarrierScript> {
                 self.count("gave up waiting");
                 continue;
             };
+            // `None` means an error, which `check_result` judges as `checked_call` does.
             if self.check_result(&scope, passed).is_none() {
                 return;
             }
@@ -176,6 +192,7 @@ impl Worker<BarrierScript> {
 
 /// Returns the session that made the transaction `zxid`.
 fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
+    // `deed` looks up a committed transaction.
     oracle.deed(zxid).map(|transaction| transaction.session)
 }
 

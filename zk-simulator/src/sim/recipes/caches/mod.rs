@@ -28,12 +28,15 @@ pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], de
         }
         for _ in 0..task.between(1, 4) {
             number += 1;
+            // `task.number()` identifies the simulated process, and `number` counts this task's
+            // edits.
             let mut data = format!("{}.{number}", task.number()).into_bytes();
             // Occasionally pad the data, by up to 1 MB.
             data.resize(data.len() + task.rng(Rng::rare_size), b' ');
             change(&task, &path, names, &data).await;
         }
     };
+    // Pauses for a random time after each round. The only error is that the client has ended.
     _ = task.repeat_while_active(Pause { max_ms: 1_500 }, edit_one_node).await;
 }
 
@@ -46,7 +49,8 @@ async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
         4 | 5 => _ = client.set_data(path, data).await,
         6 => _ = delete_all(client, path).await,
         7 => _ = client.delete(path).await,
-        // Recreates the node in one transaction, so that its `version` may look unchanged.
+        // Recreates the node in one transaction, so that its `version` may look unchanged. `None`
+        // accepts any version.
         8 => _ = client.multi().delete(path, None).create(path, data).await,
         _ => {
             // Recreates the node with another child, so that its `cversion` may look unchanged.

@@ -3,7 +3,8 @@
 //! A *view* is what the cache shows at one time. A view with `mzxid` 7 must equal the node as
 //! committed at zxid 7, and the next view must not be older. The last view must be current.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::RefCell;
 
@@ -42,7 +43,8 @@ workload! {
 
 #[derive(Default)]
 struct NodeCaches {
-    /// The caches that exist at the end, with the last view that each has reported.
+    /// The caches that exist at the end, with the last view that each has reported. A cache is
+    /// listed until its task drops the entry that `add` returns.
     final_caches: Registry<(NodeCache, RefCell<NodeView>)>,
 }
 
@@ -66,12 +68,15 @@ impl Script for NodeCaches {
         });
     }
 
+    /// Runs once faults have ended and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.final_caches.of_live_clients() {
             let (cache, reported) = &entry.value;
             let path = cache.path();
             let view = cache.current();
             let reported = reported.borrow();
+            // `trouble` is the error of the cache's last read. `revision` is the node's `czxid` and
+            // `mzxid`.
             let what = if view.is_stale || view.trouble.is_some() {
                 "does not trust its view"
             } else if !view_matches(oracle.node(path), &view.node) {
@@ -87,6 +92,8 @@ impl Script for NodeCaches {
     }
 }
 
+/// Compares a view with the committed `node`, which is `None` if it does not exist. `Unknown`, the
+/// view before the first read, matches nothing.
 fn view_matches(node: Option<&CommittedNode>, view: &NodeState) -> bool {
     match (node, view) {
         (None, NodeState::Absent) => true,
@@ -125,7 +132,8 @@ impl Worker<NodeCaches> {
             // update.
             let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
             let changed = cancel_after_polls(cache.changed(view), max_polls);
-            // Faults and edits stop at `Settling`, so another change may never come.
+            // Faults and edits stop at `Settling`, so another change may never come. `until_phase`
+            // returns `None` if that phase begins first.
             let Some(result_unless_cancelled) = until_phase(self, Phase::Settling, changed).await else { break };
             match result_unless_cancelled {
                 Some(Ok(next)) => {
@@ -137,6 +145,7 @@ impl Worker<NodeCaches> {
                     self.count("over with its client");
                     break;
                 }
+                // `cancel_after_polls` has dropped the wait.
                 None => self.count("given up waiting"),
             }
         }
@@ -166,6 +175,7 @@ fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
         NodeState::Unknown if view.is_initialized() => Err(Violation::new("node cache", "it forgets what it knew")),
         NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
     });
+    // Fails the run on `Err`.
     task.expect(checked);
     check_order_and_count_changes(task, path, view, next);
 }

@@ -30,7 +30,9 @@ impl Replay {
         Self { root, levels, has_data, nodes: BTreeMap::new(), is_synced: false }
     }
 
-    /// Applies an event, and fails the run if the event is wrong.
+    /// Applies an event, and fails the run if the event is wrong. `process` is the simulated
+    /// process that owns the cache. Its `note` writes to the trace, and its `count` records
+    /// coverage.
     pub(super) fn apply(&mut self, process: &Process, event: CacheEvent) {
         process.note(|| format!("receives {event:?}"));
         process.count(match &event {
@@ -43,9 +45,11 @@ impl Replay {
             _ => "stale",
         });
         let checked = process.oracle(|oracle| self.check_and_apply(oracle, event));
+        // "events" names this check in the report of a failure.
         process.expect(checked.map_err(|what| Violation::new("events", what)));
     }
 
+    /// An `Err` describes why the cache should not have sent this event.
     fn check_and_apply(&mut self, oracle: &Oracle, event: CacheEvent) -> Result<(), String> {
         match event {
             CacheEvent::Added { path, node } => self.add_node(oracle, &path, node),
@@ -108,6 +112,7 @@ impl Replay {
         if existed { Ok(()) } else { Err(format!("{path} was never {node:?}")) }
     }
 
+    /// Returns whether the cache's `node` equals the committed `state`.
     fn matches(&self, state: &NodeState, node: &CachedNode) -> bool {
         (state.czxid, state.mzxid, state.version) == (node.stat.czxid, node.stat.mzxid, node.stat.version)
             && (!self.has_data || state.data.as_deref().unwrap_or_default() == &*node.data)
@@ -119,9 +124,11 @@ impl Replay {
         // error for it instead.
         let may_be_refused = |path| {
             let mut node_and_ancestors = path::ancestors(path).take_while(|node| level(self.root, node).is_some());
+            // A node is *hidden* while an ACL denies reading it.
             node_and_ancestors.any(|node| oracle.was_hidden_since(node, zxid))
         };
         for path in self.paths(oracle) {
+            // Skips a node that did not exist at `zxid`.
             let (Some(at_sync), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };
             let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= at_sync.mzxid);
             // A node that was deleted since may be missing, even if another one was created in its
@@ -179,7 +186,7 @@ impl Replay {
     }
 }
 
-/// Returns how many levels a node lies below a root.
+/// Returns how many levels a node lies below a root. Returns `None` for a node outside that tree.
 fn level(root: &str, path: &str) -> Option<usize> {
     match path.strip_prefix(root)? {
         "" => Some(0),

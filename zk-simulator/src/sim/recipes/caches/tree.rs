@@ -5,7 +5,8 @@
 //! Faults end at `Phase::Settling`, and clients shut down at `Phase::Leaving`. `until_phase` awaits
 //! a future, but returns `None` if that phase begins first.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -70,8 +71,10 @@ workload! {
     ],
 }
 
+/// The state that all processes share, as `self.shared`.
 struct Caches {
     uses_tree_caches: bool,
+    /// Lists a cache until its task drops the entry that `add` returns.
     final_caches: Registry<FinalCache>,
 }
 
@@ -91,6 +94,8 @@ impl Script for Caches {
             worker.spawn(worker.clone().use_caches());
         }
         if worker.shared.uses_tree_caches {
+            // Changes `ROOT` and nodes named a, b or c, up to `DEPTH` levels below it, until faults
+            // end.
             worker.spawn(edit_randomly(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
         } else {
             // A depth of 2 also changes grandchildren, which the cache must ignore.
@@ -98,6 +103,7 @@ impl Script for Caches {
         }
     }
 
+    /// Runs once faults have ended and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.final_caches.of_live_clients() {
             let FinalCache { cache, replay } = &entry.value;
@@ -175,6 +181,7 @@ impl Worker<Caches> {
             drop(cache);
             // Check the remaining events, until the stream of the dropped cache ends.
             while let Some(event) = until_phase(&self, Phase::Leaving, events.next()).await.flatten() {
+                // `apply` fails the run if the event contradicts earlier events or the oracle.
                 replay.apply(&self, event);
             }
         }
@@ -241,6 +248,7 @@ impl Worker<Caches> {
                 // The snapshot already includes the queued events, so the replay has to catch up.
                 self.take_ready_events(events, replay)?;
                 self.count("compared with the snapshot");
+                // Fails the run if the two differ.
                 self.expect(cache.compare_with(replay));
             }
         }
@@ -283,6 +291,7 @@ impl Worker<Caches> {
         ControlFlow::Continue(())
     }
 
+    /// Applies the events that are already queued. Breaks if the stream has ended.
     fn take_ready_events(&self, events: &mut CacheEvents, replay: &mut Replay) -> ControlFlow<()> {
         while let Some(next) = now_or_never(events.next()) {
             let Some(event) = next else { return ControlFlow::Break(()) };
@@ -315,6 +324,7 @@ impl Worker<Caches> {
         let quiet_period = self.millis(0, 2_000);
         let settled = self.timeout_up_to_ms(6_000, cache.settled(quiet_period));
         if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
+            // The outer `Result` is that of the timeout, and the inner one that of the cache.
             self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
         }
     }

@@ -10,7 +10,8 @@
 //! program might do. These reads continue while the client's driver is paused. The guard must then
 //! detect its loss from the clock alone.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -45,6 +46,7 @@ workload! {
 
 #[derive(Default)]
 struct Holding {
+    /// Lists a guard, with its owning `task`, until that task drops the entry that `add` returns.
     monitored: Registry<Monitored>,
 }
 
@@ -70,10 +72,12 @@ impl Script for Holding {
     fn start(worker: Worker<Self>) {
         let holder = worker.clone();
         worker.spawn(async move {
+            // Repeats until faults end, and then keeps the client open until the run ends.
             holder.repeat_then_idle(Pause { max_ms: 500 }, async || holder.hold_until_lost().await).await
         });
     }
 
+    /// Runs after each simulator event.
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
         self.monitored.all().iter().try_for_each(|entry| check_status(entry))
     }
@@ -103,6 +107,8 @@ impl Worker<Holding> {
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
+        // `checked_call` returns `None` on an error. The error also fails the run, unless the
+        // client has ended, or an injected quota or ACL at or below `path` explains it.
         let Some(guard) = self.checked_call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
         let State::Connected { timeout: session_timeout, .. } = self.client.state() else { return };
         if self.once_in(5) {
@@ -115,6 +121,7 @@ impl Worker<Holding> {
         let loss = async {
             if reaction == Reaction::FinishWork { wait_for_loss_keeping_node(&guard).await } else { guard.lost().await }
         };
+        // `None` means that the run has reached its shutdown (`Leaving`) without a loss.
         let Some(loss) = until_phase(&self.process, Phase::Leaving, loss).await else {
             return self.count("held to the end");
         };
@@ -139,10 +146,12 @@ impl Worker<Holding> {
         // Long enough for an outage to cause a presumed loss, and for more calls after it.
         let end = self.now() + session_timeout * 3;
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
+            // The outer `None` is an error, and the inner one means that the lock is taken.
             let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
         // Count the runs in which the node of a lost guard has survived the `try_acquire` calls.
+        // `czxid_of` returns `Some` if the node exists in the committed tree.
         let node_outlived_loss =
             guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
         self.count_if(node_outlived_loss, "kept its node beside tries");
@@ -157,11 +166,13 @@ impl Worker<Holding> {
             return;
         }
         let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.number());
+        // Fails the run if that time exceeds half the session timeout, plus a tolerance.
         self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
     }
 
     /// Keeps working for a session timeout, and checks that the client has kept the node meanwhile.
     async fn finish_work(&self, guard: &LockGuard, session_timeout: Duration) {
+        // The sleep fails if the client has ended.
         if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
             self.require(self.czxid_of(guard.path()).is_some(), || {
                 format!("{} is deleted during the work", guard.path())
@@ -172,6 +183,7 @@ impl Worker<Holding> {
 
     /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
+        // The run fails if this guard still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));
         if let Some(next) = self.checked_call(&[lock.path()], lock.acquire()).await {
             self.count_if(next.session() == lost.session(), "acquired behind its lost guard");

@@ -3,9 +3,10 @@
 //!
 //! A holder writes its fencing token to a node that the lock guards, in the lock's own transaction.
 //! If a client wrote after it had lost the lock, the committed tokens in that node would decrease.
-//! The committed history also shows whether each holder's node was the first in the lock's queue.
+//! After an acquire, `lock_once` also checks that the holder's node was first in the lock's queue.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::time::Duration;
 
@@ -27,14 +28,17 @@ const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", FIXED_PREFIX_LOCK];
 /// there, so the workload neither checks the queue order nor deletes nodes on purpose.
 const FIXED_PREFIX_LOCK: &str = "/locks/named";
 
-/// The node that each lock guards.
+/// The node that each lock guards. The simulator checks the token order at each committed write to
+/// a path that begins with `/guarded`.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-named"];
 
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
 const MAX_TASKS: usize = 3;
-/// Five of eight attempts wait for the lock. The others try once, time out or are cancelled.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
+/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So five of
+/// eight attempts wait without a limit. No attempt schedules the deletion of a node during its
+/// wait.
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 0 };
 /// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
@@ -73,9 +77,12 @@ impl Script for Locks {
     const CHECK: &'static str = "lock";
 
     fn start(worker: Worker<Self>) {
+        // Each task creates `GUARDED`, and repeats `lock_once` until faults end.
         spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
+    /// Runs once faults have ended and clients have had time to finish. No node of a holder or
+    /// waiter may be left.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         check_all_free(&LOCKS, oracle)
     }
@@ -85,12 +92,14 @@ impl Worker<Locks> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
         let index = self.below(LOCKS.len());
-        let path = LOCKS[index];
-        let mut lock = self.lock_with_random_layout(path);
+        let lock_path = LOCKS[index];
+        let mut lock = self.lock_with_random_layout(lock_path);
+        // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
         if stays_in_session {
             lock = lock.stay_in_session();
         }
+        // Picks a way to acquire. The rest of the plan concerns only `waits_with_deletion`.
         let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
         let mut polls = 0;
         let call = async {
@@ -101,29 +110,33 @@ impl Worker<Locks> {
             }
         };
         let call = inspect_polls(call, || polls += 1);
-        let Some(guard) = self.acquire(&[path], attempt, stays_in_session, call).await else {
+        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
+        // quota and ACL errors at or below `lock_path`. `None` means busy, timed out, cancelled or
+        // failed.
+        let Some(guard) = self.acquire(&[lock_path], attempt, stays_in_session, call).await else {
             return;
         };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
         // Many polls suggest a wait for another holder. This estimate affects only the counter.
         self.count_if(matches!(attempt, Attempt::Wait) && polls > 4, "acquired after waiting");
-        if path != FIXED_PREFIX_LOCK {
+        if lock_path != FIXED_PREFIX_LOCK {
             let blocker = self.oracle(|oracle| sibling_always_ahead_of(oracle, guard.path()));
+            // Fails the run if there is a blocker. "first" names this check in the report.
             self.ensure(blocker.is_none(), "first", || format!("{} is held, behind {blocker:?}", guard.path()));
             if self.once_in(3) {
-                return self.hand_over_quickly(guard, path).await;
+                return self.hand_over_quickly(guard, lock_path).await;
             }
         }
-        self.hold(guard, path, GUARDED[index]).await;
+        self.hold(guard, lock_path, GUARDED[index]).await;
     }
 
-    fn lock_with_random_layout(&self, path: &str) -> Lock {
-        let mut lock = Lock::new(&self.client, path).expect("the path is valid").layout(self.choose(&LAYOUTS));
-        if path == FIXED_PREFIX_LOCK {
+    fn lock_with_random_layout(&self, lock_path: &str) -> Lock {
+        let mut lock = Lock::new(&self.client, lock_path).expect("the path is valid").layout(self.choose(&LAYOUTS));
+        if lock_path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("a number can follow it");
         }
-        // Every second process uses the fast handover.
+        // Every second process uses the fast handover. `number()` identifies the process.
         if self.number() % 2 == 0 {
             lock = lock.fast_handover();
         }
@@ -134,10 +147,10 @@ impl Worker<Locks> {
     ///
     /// This tests `fast_handover`. After such a brief hold, the next waiter does not read its own
     /// node again. It must learn of the deletion from its watches.
-    async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
-        _ = self.client.sync(lock).await;
+    async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
+        _ = self.client.sync(lock_path).await;
         let next = self.oracle(|oracle| {
-            let waiters = oracle.children(lock).filter(|node| *node != guard.path());
+            let waiters = oracle.children(lock_path).filter(|node| *node != guard.path());
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
         });
         if let Some(next) = next {
@@ -145,12 +158,13 @@ impl Worker<Locks> {
                 self.delete_as_operator(&next, "deleted the next waiter").await;
             }
         }
-        self.call_and_count(&[lock], "released", guard.release()).await;
+        // Awaits the release, checks its error as `acquire` does, and counts a success.
+        self.call_and_count(&[lock_path], "released", guard.release()).await;
     }
 
     /// Writes under the lock, and then releases it. Sometimes it plays an operator instead of
     /// writing, and revokes the lock or deletes its node.
-    async fn hold(&self, guard: LockGuard, lock: &str, guarded: &str) {
+    async fn hold(&self, guard: LockGuard, lock_path: &str, guarded: &str) {
         let path = guard.path();
         let token = guard.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
@@ -167,8 +181,10 @@ impl Worker<Locks> {
                 // succeed again.
                 0 if !path.starts_with(FIXED_PREFIX_LOCK) => _ = self.client.delete(path).await,
                 1 => self.revoke_own_lock(&guard).await,
+                // The transaction fails if the guard's node is gone. `None` accepts any version.
                 _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),
             }
+            // `Err` means that the wait has ended without a change of status.
             let Ok(status) = self.timeout_up_to_ms(4_000, guard.changed(last_status)).await else { continue };
             match status {
                 LockStatus::Held => self.count("held after all"),
@@ -181,7 +197,7 @@ impl Worker<Locks> {
             last_status = status;
         }
         if self.once_in(2) {
-            self.call_and_count(&[lock], "released", guard.release()).await;
+            self.call_and_count(&[lock_path], "released", guard.release()).await;
         } else {
             drop(guard);
             self.count("dropped");
@@ -191,6 +207,7 @@ impl Worker<Locks> {
     fn check_token_is_czxid(&self, guard: &LockGuard) {
         let path = guard.path();
         let token = guard.fencing_token();
+        // `czxid_of` asks the oracle. `None` means that the node is already deleted.
         if let Some(created) = self.czxid_of(path) {
             let is_own = u64::try_from(created.0) == Ok(token.0);
             self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
@@ -200,6 +217,7 @@ impl Worker<Locks> {
     /// Revokes the lock, and waits for its guard to notice. Stops waiting if the lock is lost.
     async fn revoke_own_lock(&self, guard: &LockGuard) {
         if revoke(&self.client, guard.path()).await.is_ok() {
+            // `cancel_on` returns `Some` if `revoked` finishes first, and `None` if `lost` does.
             let revoked = self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
             self.count_if(matches!(revoked.await, Ok(Some(_))), "revoked");
         }
@@ -215,6 +233,7 @@ fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
     let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
     let created = last_change(WatchedEventKind::NodeCreated)?.zxid;
+    // `withheld_since` lists the paths of such suppressed events.
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }

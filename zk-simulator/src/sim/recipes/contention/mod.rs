@@ -1,7 +1,8 @@
 //! The workloads of locks and semaphores, and the steps that they share: acquire in a random way,
 //! write to a node that the lock guards, lose or release the guard, and begin again.
 //!
-//! Read the module `locks` first.
+//! A `Task` is a handle to a simulated process and its one client. A `Worker` adds the state that
+//! all processes share. The `oracle` is the committed history, and `count` only records coverage.
 
 mod holders;
 mod locks;
@@ -28,8 +29,10 @@ pub use semaphores::Semaphores;
 /// have the weight 1.
 #[derive(Clone, Copy)]
 struct AttemptWeights {
+    /// Waits without a time limit.
     waits: usize,
-    waits_with_interference: usize,
+    /// Like `waits`, but the plan also sets `operator_interferes`.
+    waits_with_deletion: usize,
 }
 
 struct AcquirePlan {
@@ -49,6 +52,7 @@ fn spawn_contenders<S: 'static>(
         let contender = worker.clone();
         worker.spawn(async move {
             contender.create_empty_nodes(guarded).await;
+            // Repeats until faults end. The client then stays open, so that leaked nodes remain.
             contender.repeat_then_idle(Pause { max_ms: 500 }, async || round(&contender).await).await;
         });
     }
@@ -62,17 +66,17 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 /// # Locks and semaphores
 impl Task {
     fn draw_plan(&self, weights: AttemptWeights, max_polls_before_cancel: usize) -> AcquirePlan {
-        // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with interference come next,
+        // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with a deletion come next,
         // and the plain waits last.
-        let interfering_draws = 3..3 + weights.waits_with_interference;
-        let draw = self.below(interfering_draws.end + weights.waits);
+        let deletion_draws = 3..3 + weights.waits_with_deletion;
+        let draw = self.below(deletion_draws.end + weights.waits);
         let attempt = match draw {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
             2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
             _ => Attempt::Wait,
         };
-        AcquirePlan { attempt, operator_interferes: interfering_draws.contains(&draw) }
+        AcquirePlan { attempt, operator_interferes: deletion_draws.contains(&draw) }
     }
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
@@ -89,7 +93,9 @@ impl Task {
         stays_in_session: bool,
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
+        // The run fails if this guard still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
+        // Records the paths and the start time, so that `check_error` can find the call's refusals.
         let scope = self.call_scope(roots);
         let (failure_counter, max_polls) = match attempt {
             Attempt::Try => ("tried in vain", NO_POLL_LIMIT),
@@ -110,6 +116,7 @@ impl Task {
         None
     }
 
+    /// Drops or releases `guard`, at random. `roots` has the same meaning as for `acquire`.
     async fn drop_or_release<G>(&self, roots: &[&str], guard: G, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
         if self.once_in(2) {
             drop(guard);
@@ -122,7 +129,8 @@ impl Task {
     /// Deletes the first node below some parents after a pause, as an operator might. `parents` is
     /// called after the pause.
     async fn delete_first_child_after(self, pause: Pause, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
-        // The deletion is itself a fault, so it must not happen in the fault-free end of a run.
+        // The deletion is itself a fault, so it must not happen in the fault-free end of a run. The
+        // sleep fails if the client has ended.
         if self.sleep_up_to_ms(pause.max_ms).await.is_err() || self.have_faults_ended() {
             return;
         }

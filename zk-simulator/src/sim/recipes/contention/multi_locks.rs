@@ -4,8 +4,8 @@
 //! Holders write all their fencing tokens in one transaction to the nodes that the locks guard. The
 //! tokens in those nodes must never decrease.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload. It
-//! also checks the tokens in the `/guarded*` nodes.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
@@ -16,13 +16,14 @@ use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 
-/// The node that each lock guards.
+/// The node that each lock guards. The simulator checks the token order at each committed write to
+/// a path that begins with `/guarded`.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
 const MAX_TASKS: usize = 3;
 /// How often an attempt waits without a limit, relative to a try, a timeout and a cancellation,
-/// which have the weight 1 each. Interference means that a lock node is deleted meanwhile.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_interference: 2 };
+/// which have the weight 1 each. In `waits_with_deletion`, a lock node is deleted meanwhile.
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_deletion: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
@@ -49,9 +50,12 @@ impl Script for MultiLocks {
     const CHECK: &'static str = "multi-lock";
 
     fn start(worker: Worker<Self>) {
+        // Each task creates `GUARDED`, and repeats `lock_once` until faults end.
         spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
+    /// Runs once faults have ended and clients have had time to finish. No node of a holder or
+    /// waiter may be left.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         check_all_free(&LOCKS, oracle)
     }
@@ -69,7 +73,10 @@ impl Worker<MultiLocks> {
     async fn lock_single(&self) {
         let path = self.choose(&LOCKS);
         let lock = Lock::new(&self.client, path).expect("the path is valid");
+        // The run fails if this guard still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {path}"));
+        // `checked_call` returns `None` on an error. The error also fails the run, unless the
+        // client has ended, or an injected quota or ACL at or below `path` explains it.
         if let Some(_guard) = self.checked_call(&[path], lock.acquire()).await {
             self.count("got one alone");
             _ = self.sleep_up_to_ms(1_000).await;
@@ -80,9 +87,11 @@ impl Worker<MultiLocks> {
         // The paths are unsorted and may repeat. `MultiLock` must not deadlock on either.
         let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
+        // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
         let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
+        // True for `waits_with_deletion`. The new task deletes a node as a human operator might.
         if operator_interferes {
             let choose_lock = |task: &Task| vec![task.choose(&LOCKS)];
             self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, choose_lock));
@@ -94,7 +103,9 @@ impl Worker<MultiLocks> {
                 Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };
-        // Awaits the call, or drops it early for `Attempt::Cancel`.
+        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
+        // quota and ACL errors at or below `paths`. `None` means busy, timed out, cancelled or
+        // failed.
         if let Some(guards) = self.acquire(&paths, attempt, stays_in_session, call).await {
             self.hold(&paths, guards).await;
         }
@@ -115,6 +126,7 @@ impl Worker<MultiLocks> {
             if self.have_faults_ended() {
                 break;
             }
+            // The transaction fails if the node of any guard is gone. `None` accepts any version.
             let mut writes = guards.transaction();
             for (path, guard) in guards.iter() {
                 let index = LOCKS.iter().position(|lock| *lock == path).expect("it is one of the locks");

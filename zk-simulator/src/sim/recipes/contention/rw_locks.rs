@@ -5,7 +5,8 @@
 //! exist, a writer must be the only holder. Writers also write their fencing tokens to a node that
 //! the lock guards, even after a downgrade. The tokens in that node must never decrease.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use zk_proto::{
     client::Error,
@@ -22,15 +23,18 @@ use crate::sim::{Oracle, Violation, report::ensure};
 
 const LOCKS: [&str; 2] = ["/rw/a", "/rw/b"];
 
-/// The node that each lock guards.
+/// The node that each lock guards. The simulator checks the token order at each committed write to
+/// a path that begins with `/guarded`.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b"];
 
 const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
-/// Five of eight attempts wait for the lock. The others try once, time out or are cancelled.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 0 };
+/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So five of
+/// eight attempts wait without a limit. No attempt schedules the deletion of a node during its
+/// wait.
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
 workload! {
@@ -66,10 +70,11 @@ workload! {
 #[derive(Clone, Copy)]
 struct Hold {
     /// An index into `LOCKS`.
-    lock: usize,
+    index: usize,
     is_writer: bool,
 }
 
+/// The state that all processes share, as `self.shared`.
 #[derive(Default)]
 struct Holders {
     assumed_holds: AssumedHolds<Hold>,
@@ -81,9 +86,9 @@ struct HolderCount {
 }
 
 impl Holders {
-    fn count_holders(&self, lock: usize, oracle: &Oracle) -> HolderCount {
+    fn count_holders(&self, index: usize, oracle: &Oracle) -> HolderCount {
         let holds = self.assumed_holds.with_existing_node(oracle);
-        let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
+        let of_lock = || holds.iter().filter(|hold| hold.index == index);
         HolderCount { all: of_lock().count(), writers: of_lock().filter(|hold| hold.is_writer).count() }
     }
 }
@@ -92,16 +97,20 @@ impl Script for Holders {
     const CHECK: &'static str = "rw lock";
 
     fn start(worker: Worker<Self>) {
+        // Each task creates `GUARDED`, and repeats `lock_once` until faults end.
         spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
+    /// Runs after each simulator event. "exclusion" names this check in the report of a failure.
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
-        LOCKS.iter().enumerate().try_for_each(|(lock, path)| {
-            let HolderCount { all, writers } = self.count_holders(lock, oracle);
+        LOCKS.iter().enumerate().try_for_each(|(index, path)| {
+            let HolderCount { all, writers } = self.count_holders(index, oracle);
             ensure(writers == 0 || all == 1, "exclusion", || format!("{all} hold {path}, {writers} of them to write"))
         })
     }
 
+    /// Runs once faults have ended and clients have had time to finish. No node of a holder or
+    /// waiter may be left.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         check_all_free(&LOCKS, oracle)
     }
@@ -134,27 +143,33 @@ impl Worker<Holders> {
         let index = self.below(LOCKS.len());
         // Layouts are mixed on one lock, because the client recognizes the node names of both.
         let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is valid").layout(self.choose(&LAYOUTS));
+        // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
         let lock = if stays_in_session { lock.stay_in_session() } else { lock };
         let is_writer = self.once_in(3);
+        // Picks a way to acquire. The rest of the plan concerns only `waits_with_deletion`.
         let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
         let call = async move {
             if is_writer { acquire_write(&lock, attempt).await } else { acquire_read(&lock, attempt).await }
         };
+        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
+        // quota and ACL errors at or below the lock's path. `None` means busy, timed out, cancelled
+        // or failed.
         if let Some(acquired) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
             self.use_and_release(index, acquired).await;
         }
     }
 
     /// Takes a few random actions under the lock, each followed by a wait, and then releases it.
-    async fn use_and_release(&self, lock: usize, mut acquired: AnyGuard) {
+    async fn use_and_release(&self, index: usize, mut acquired: AnyGuard) {
         let assumed_holds = &self.shared.assumed_holds;
         let began_as_writer = matches!(acquired, AnyGuard::Write(_));
         self.note(|| format!("holds {} with token {}", acquired.guard().path(), acquired.guard().fencing_token()));
         // The checks count this client as a holder until `registration` is dropped.
-        let mut registration = assumed_holds.insert(acquired.guard().path(), Hold { lock, is_writer: began_as_writer });
+        let mut registration =
+            assumed_holds.insert(acquired.guard().path(), Hold { index, is_writer: began_as_writer });
         self.count(if began_as_writer { "writes" } else { "reads" });
-        let holders = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
+        let holders = self.oracle(|oracle| self.shared.count_holders(index, oracle));
         self.count_if(holders.all > 1, "several read at once");
         for _ in 0..self.between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
@@ -169,13 +184,13 @@ impl Worker<Holders> {
                         // Even a failed downgrade gives up the write lock.
                         drop(registration);
                         let Some(read) = self.downgrade(write).await else { return };
-                        registration = assumed_holds.insert(read.path(), Hold { lock, is_writer: false });
+                        registration = assumed_holds.insert(read.path(), Hold { index, is_writer: false });
                         acquired = AnyGuard::Read(read);
                     }
                 }
                 // A downgraded writer writes too: it has kept its token, and still excludes
                 // writers.
-                _ if began_as_writer => self.write_fencing_token(acquired.guard(), GUARDED[lock]).await,
+                _ if began_as_writer => self.write_fencing_token(acquired.guard(), GUARDED[index]).await,
                 _ => {}
             }
             if let Ok(loss) = self.timeout_up_to_ms(3_000, acquired.guard().lost()).await {
@@ -186,7 +201,7 @@ impl Worker<Holders> {
             }
         }
         drop(registration);
-        self.drop_or_release(&[LOCKS[lock]], acquired, AnyGuard::release).await;
+        self.drop_or_release(&[LOCKS[index]], acquired, AnyGuard::release).await;
     }
 
     /// Writes in a transaction that fails if the lock's node is gone.
@@ -195,7 +210,8 @@ impl Worker<Holders> {
         self.count_guarded_write(guard.transaction().set_data(guarded, token, None).await);
     }
 
-    /// Downgrades to a reader, or cancels that at a random point.
+    /// Downgrades to a reader, or cancels that at a random point. Returns `None` if the call was
+    /// cancelled or has failed.
     async fn downgrade(&self, write: WriteGuard) -> Option<LockGuard> {
         let token = write.fencing_token();
         let writer = write.path().to_owned();
@@ -203,7 +219,10 @@ impl Worker<Holders> {
             // An operator deletes the writer's node first.
             _ = self.client.delete(&writer).await;
         }
+        // With this scope, `check_error` tolerates injected quota and ACL errors at the writer's
+        // node.
         let scope = self.call_scope(&[&writer]);
+        // One call in four is dropped, after fewer than four polls.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
         match cancel_after_polls(write.downgrade(), max_polls).await {
             None => self.count("gave up going on as reader"),

@@ -4,7 +4,8 @@
 //! [`AssumedHolds`] lists the leases that clients believe they hold. Whenever a lease is granted,
 //! the number of those whose nodes still exist must not exceed the semaphore's limit.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use zk_proto::{
     Zxid,
@@ -59,9 +60,10 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
 ];
 
 const MAX_TASKS: usize = 3;
-/// Six of nine attempts wait for their leases. During one of the six, an operator deletes a node of
-/// the semaphore. The other three try once, time out or are cancelled.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_interference: 1 };
+/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So six of nine
+/// attempts wait without a limit. During one of the six, an operator deletes a node of the
+/// semaphore.
+const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
@@ -113,6 +115,7 @@ fn highest_limit_since(since: Zxid, oracle: &Oracle) -> u32 {
     values.filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok()).map(u32::from_be_bytes).max().unwrap_or(0)
 }
 
+/// The state that all processes share, as `self.shared`.
 #[derive(Default)]
 struct Holders {
     assumed_holds: AssumedHolds<HeldLease>,
@@ -123,9 +126,12 @@ impl Script for Holders {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());
+        // Each task creates `GUARDED`, and repeats `acquire_once` until faults end.
         spawn_contenders(&worker, MAX_TASKS, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
+    /// Runs once faults have ended and clients have had time to finish. No node of a holder or
+    /// waiter may be left.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         SEMAPHORES.iter().try_for_each(|spec| check_all_free(&spec.parents, oracle))
     }
@@ -141,6 +147,7 @@ impl Worker<Holders> {
         let client = &self.client;
         let max_leases = MAX_LEASES.to_be_bytes();
         _ = client.create(LIMIT_NODE, &max_leases).await;
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
                 return;
@@ -168,6 +175,7 @@ impl Worker<Holders> {
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         // Every second client uses fast handover, so that both kinds contend with each other.
+        // `number()` identifies the process.
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
         // Such an acquire fails when its session ends, instead of continuing in the next one.
         let stays_in_session = self.once_in(5);
@@ -175,6 +183,7 @@ impl Worker<Holders> {
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
         let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
+        // True for `waits_with_deletion`. The new task deletes a node as a human operator might.
         if operator_interferes {
             self.spawn(
                 self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, |_task| spec.parents.to_vec()),
@@ -187,7 +196,9 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        // The call may fail if the simulator makes a server refuse a request for these paths.
+        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
+        // quota and ACL errors at or below these paths. `None` means busy, timed out, cancelled or
+        // failed.
         let used_paths = [spec.path, LIMIT_NODE];
         if let Some(leases) = self.acquire(&used_paths, attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
@@ -221,6 +232,7 @@ impl Worker<Holders> {
         let (count, max) =
             self.oracle(|oracle| held_and_limit(&assumed_holds.with_existing_node(oracle), spec_index, oracle));
         self.count_if(count == max, "got the last one");
+        // "too many" names this check in the report of a failure.
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
     }
 
@@ -231,6 +243,7 @@ impl Worker<Holders> {
             match self.below(8) {
                 // An operator deletes the holder's node.
                 0 => _ = self.client.delete(lease.path()).await,
+                // The transaction fails if the lease's node is gone. `None` accepts any version.
                 1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
                 _ => {}
             }

@@ -5,7 +5,8 @@
 //! each deletion of a member's node has a cause, such as a call of `leave` or the end of the
 //! session.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -79,6 +80,7 @@ struct Observer {
     members: Members,
     /// The members according to the events.
     reported: RefCell<BTreeMap<String, Member>>,
+    /// Whether a `Synced` event has come, and no `Stale` event since.
     is_synced: Cell<bool>,
 }
 
@@ -122,6 +124,8 @@ fn event_counter(event: &GroupEvent) -> &'static str {
     }
 }
 
+/// The state that all processes share, as `self.shared`. A `Registry` lists each value as an
+/// `Entry`, with its owning `task`, until that task drops the entry or calls `into_value`.
 #[derive(Default)]
 struct Memberships {
     ledger: RefCell<DeletionLedger>,
@@ -147,6 +151,7 @@ impl Script for Memberships {
         if is_member { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
+    /// Runs once faults have ended and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         // The number of member nodes in each group.
         let mut expected = [0; GROUPS.len()];
@@ -176,9 +181,11 @@ fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, V
     let data = if GROUPS[member.group_index].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
     let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());
     match &state {
+        // `is_current` is the membership's claim that its latest data is written.
         KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
             Ok(true)
         }
+        // A node of the session `owner` occupies the path.
         KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
         _ => Err(member.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
     }
@@ -237,12 +244,13 @@ impl Worker<Memberships> {
                 self.require(is_in_order, || format!("out of turn: {event:?}"));
             }
         };
-        // Listen until the run reaches `Leaving`, or the events end.
+        // Listen until the run reaches its shutdown (`Leaving`), or the events end.
         cancel_on(self.reached(Phase::Leaving), listening).await;
         self.wait_for_shutdown().await;
     }
 
     async fn join_and_leave(self, group: Group, group_index: usize) {
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             if let Some(member) = self.join(&group, group_index) {
                 self.act_as_member(&member).await;
@@ -254,6 +262,8 @@ impl Worker<Memberships> {
                     return;
                 }
                 let membership = self.prepare_to_leave(&group, member);
+                // Drops the membership, cancels `leave` midway, or awaits it. Injected quota and
+                // ACL errors at or below the group's path are tolerated.
                 self.release(&[group.path()], membership, self.choose(&RELEASE_MODES), LEAVE, Membership::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
@@ -271,7 +281,8 @@ impl Worker<Memberships> {
         membership
     }
 
-    /// Joins, and checks that the process's own view shows the new member at once.
+    /// Joins, and checks that the process's own view shows the new member at once. Returns `None`
+    /// if `Group::join` fails.
     fn join(&self, group: &Group, group_index: usize) -> Option<Rc<Entry<ActiveMember>>> {
         let Memberships { ledger, active_members, observers } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();

@@ -55,6 +55,7 @@ impl DeletionLedger {
         self.released.insert((node.to_owned(), task.client.session().unwrap_or_default()));
     }
 
+    /// Checks one committed change. `oracle` is the ensemble's committed history.
     fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         match change.kind {
             WatchedEventKind::NodeDeleted => self.check_deletion(change, oracle),
@@ -86,6 +87,8 @@ impl DeletionLedger {
             self.saw_atomic_replace = true;
             return Ok(());
         }
+        // `owner` is the node's `ephemeralOwner`. `ended` has the zxid and the time of that
+        // session's end.
         let has_session_ended =
             oracle.session(node.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
         // `deed` looks up a committed transaction.
@@ -97,6 +100,8 @@ impl DeletionLedger {
         Err(Violation::new("registration", what))
     }
 
+    /// Returns whether the session `deleter` had a reason to delete `node`, the state just before
+    /// `change`.
     fn may_delete(&self, deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
         let path: &str = &change.path;
         // The keeper of a persistent node deletes it in its current session, whichever that is.
@@ -145,11 +150,14 @@ fn path_if_present(state: KeptState) -> Option<String> {
 
 /// # Operators of kept nodes
 impl Task {
+    /// Returns the path of a random entry that another simulated process has added to `nodes`, if
+    /// there is one. Skips entries for which `path` returns `None`.
     fn pick_node_of_other_process<T>(
         &self,
         nodes: &Registry<T>,
         path: impl Fn(&T) -> Option<String>,
     ) -> Option<String> {
+        // `number()` identifies a task's process.
         let others = nodes.all().into_iter().filter(|node| node.task.number() != self.number());
         self.pick(others.filter_map(|node| path(&node.value)).collect())
     }

@@ -9,7 +9,8 @@
 //! * Each deletion of an ephemeral node needs a reason, such as a release or a session's end.
 //! * *At rest*, after all faults have ended, each handle's state must match the tree.
 //!
-//! The `count` calls only record which situations a run has covered.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `count` calls only record which situations a run has covered.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +59,7 @@ workload! {
         "replaced in one transaction",
         "sequential",
         "set",
+        // `presence` is `None` unless the handle's state is `Present`.
         "set while away",
         "stolen",
         "waited until it was free",
@@ -121,6 +123,8 @@ struct StateHistory {
 struct Keepers {
     /// Records the reasons for deletions, and checks each committed deletion against them.
     ledger: RefCell<DeletionLedger>,
+    /// Lists each node as an `Entry`, with its owning `task`, until that task drops the entry or
+    /// calls `into_value`.
     nodes: Registry<Node>,
     /// The task and the path of each current node of `Kind::Own`, by `Node::number`.
     own_paths: RefCell<BTreeMap<u64, (Task, String)>>,
@@ -157,6 +161,7 @@ impl Script for Keepers {
         )
     }
 
+    /// Runs after the simulator has killed a process. Offers its paths to other processes.
     fn killed(&self, process: u32) {
         self.own_paths.borrow_mut().retain(|_, (task, path)| {
             // A task has the number of its process.
@@ -170,7 +175,9 @@ impl Script for Keepers {
 }
 
 impl Entry<Node> {
-    /// Compares the handle's state with the committed tree. Returns the node's path if it exists.
+    /// Compares the handle's state with the committed tree. Returns the path of the handle's node.
+    /// `Ok(None)` means that it rightly has none: it waits for the shared path, or has failed under
+    /// `OnForeign::Fail`.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
         let state = self.handle.state();
         let session = self.task.client.session().unwrap_or_default();
@@ -212,6 +219,7 @@ impl Entry<Node> {
 
 impl Worker<Keepers> {
     async fn keep_nodes(self, competes_for_shared: bool) {
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             self.count_atomic_replace();
             let node = self.keep_random_node(competes_for_shared);
@@ -245,6 +253,7 @@ impl Worker<Keepers> {
 
     fn choose_node(&self, number: u64, competes_for_shared: bool) -> NodeChoice {
         let fresh = |kind, path| NodeChoice { kind, path, predecessor: None };
+        // If another session owns the node, the recipe waits, replaces the node, or fails.
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
         match self.below(8) {
             0 | 1 if competes_for_shared => fresh(Kind::Shared(self.choose(&policies)), SHARED_PATH.to_owned()),
@@ -317,7 +326,8 @@ impl Worker<Keepers> {
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
                     // Cancel the call early. On an inherited path, it could wait until the
-                    // predecessor's session expires.
+                    // predecessor's session expires. `None` means cancelled, after fewer than 12
+                    // polls.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
@@ -325,6 +335,7 @@ impl Worker<Keepers> {
                 4 => node.handle.retry(),
                 _ => {}
             }
+            // `Err` means that the wait has ended without a change of state.
             let Ok(state) = self.timeout_up_to_ms(4_000, node.handle.changed(&last_state)).await else { continue };
             self.count_state(node, &state, &mut history);
             last_state = state;

@@ -5,7 +5,8 @@
 //! sequential instance must not get two nodes. At the end, each node must contain its instance as
 //! it was last set, and each directory must match the committed nodes.
 //!
-//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
+//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -31,6 +32,8 @@ const SERVICES: [&str; 2] = ["search", "store"];
 /// The name of a node with invalid JSON, which directories must report as unreadable.
 const INVALID_NODE: &str = "garbage";
 
+/// A cancelled `unregister` is dropped after fewer than six polls. The strings name coverage
+/// counters.
 const UNREGISTER: ReleaseSpec =
     ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "unregistered" };
 
@@ -67,11 +70,14 @@ struct Registered {
     wanted: RefCell<ServiceInstance>,
 }
 
+/// The state that all processes share, as `self.shared`. A `Registry` lists each value as an
+/// `Entry`, with its owning `task`, until that task drops the entry or calls `into_value`.
 #[derive(Default)]
 struct Registrations {
     /// Records which deletions were asked for, so that any other deletion is a violation.
     deletions: RefCell<DeletionLedger>,
     registered: Registry<Registered>,
+    /// Each directory, with the name of its service.
     directories: Registry<(&'static str, ServiceDirectory)>,
 }
 
@@ -91,6 +97,7 @@ impl Script for Registrations {
         if is_instance { self.deletions.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
+    /// Runs once faults have ended and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut registered_paths = BTreeSet::new();
         for entry in self.registered.of_live_clients() {
@@ -113,6 +120,7 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
     let state = entry.registration.state();
     let wanted = entry.wanted.borrow();
     let session = entry.task.client.session().unwrap_or_default();
+    // `presence` has the path and the `czxid` (`created`) of the node that the registration claims.
     if let KeptState::Present(presence) = &state {
         let is_permanent = wanted.service_type == ServiceType::Permanent;
         let is_own_node = oracle.node(&presence.path).is_some_and(|node| {
@@ -135,6 +143,7 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
         return Err("it is not up to date at rest".to_string());
     }
     let mut count = 0;
+    // `found.node` is the name of the instance's node, and `found.created` its `czxid`.
     for found in view.iter() {
         let node =
             oracle.node(&format!("{path}/{}", found.node)).ok_or_else(|| format!("{} is not there", found.node))?;
@@ -176,6 +185,7 @@ impl Worker<Registrations> {
             Strategy::RendezvousHash,
         ];
         let provider = directory.provider(self.choose(&strategies));
+        // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
             let view = directory.snapshot();
             self.count_if(!view.unreadable().is_empty(), "garbage seen");
@@ -251,11 +261,14 @@ impl Worker<Registrations> {
         // registration or cancel the call, but wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
-        // The tree in which `unregister` works. A sequential node is a sibling of `path`.
+        // The tree in which `unregister` works. A sequential node is a sibling of `path`. `release`
+        // tolerates injected quota and ACL errors in this tree.
         let affected_tree = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
         };
+        // False if the registration was dropped, if the mode is `Cancel`, or if the call has
+        // failed.
         let was_unregistered =
             self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
