@@ -30,6 +30,7 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
     // Of the 102 nodes, the cache misses the child of `BAD_NODE`. If data reads fail, it misses
     // `BAD_NODE` too.
     for (ops, readable) in [(DATA_READS, 100), (CHILD_READS, 101)] {
+        // Tests the default, one recursive watch, and then separate watches on each node.
         for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
             run(async |env| {
                 prepare(&env, ops).await;

@@ -137,6 +137,8 @@ fn a_read_that_is_sent_again_keeps_its_time_limit() {
     assert_eq!(read.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
 }
 
+/// `in_session` pins a request to one session. The scripted server has granted `SESSION`, so a
+/// request for any other id must fail without being sent.
 #[test]
 fn a_pinned_request_fails_under_another_session() {
     let (mut server, client) = ScriptedServer::connected();
@@ -150,7 +152,8 @@ fn a_pinned_request_fails_under_another_session() {
     drop(right);
 }
 
-/// Returns a session that takes no more requests: one is in flight, and one waits in the queue.
+/// Returns a client whose send queue is full, and the futures of the two reads that block it: `/0`
+/// is in flight, and `/x` is queued. Answering `/0` sends `/x`, which frees the one place.
 fn with_full_send_queue() -> (ScriptedServer, Client, [ResponseFuture<(Bytes, Stat)>; 2]) {
     let mut config = config();
     config.limits.backlog_requests = 1;
@@ -170,6 +173,8 @@ fn enter_send_queue<F: Future>(caller: &mut ManualTask<F>) {
     assert!(caller.is_pending(), "the caller now waits for its reply");
 }
 
+/// A free place in the send queue goes to the caller that has waited longest. If it went to the
+/// first caller to be polled, requests would reach the server out of order.
 #[test]
 fn waiting_callers_enter_the_send_queue_in_order() {
     let (mut server, client, pending) = with_full_send_queue();
@@ -177,6 +182,7 @@ fn waiting_callers_enter_the_send_queue_in_order() {
         ["/1", "/2", "/3"].into_iter().map(|path| ManualTask::pending(client.get_data(path))).collect();
 
     let mut order = Vec::new();
+    // Answers one request per round: first `/0` and `/x` of `pending`, then the waiting three.
     while order.len() < pending.len() + waiting.len() {
         order.push(server.requests[0].path.clone());
         server.answer(&data_reply(""));
@@ -198,6 +204,8 @@ fn waiting_callers_enter_the_send_queue_in_order() {
     drop(pending);
 }
 
+/// A caller that is woken for a free place and then cancelled must pass the wake-up on. Otherwise
+/// the next caller would keep waiting although the send queue has room.
 #[test]
 fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
     let (mut server, client, pending) = with_full_send_queue();

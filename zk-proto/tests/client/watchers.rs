@@ -11,10 +11,12 @@ use zk_proto::{
 
 use crate::prelude::*;
 
+/// Sets a one-shot data watch, and answers its `getData` as the server.
 fn one_shot(server: &mut ScriptedServer, client: &Client, path: &'static str) -> Watcher {
     server.call(client.get_data(path).watch(), &data_reply("x")).unwrap().2
 }
 
+/// Sets a persistent recursive watch, and answers its `addWatch` as the server.
 fn persistent(server: &mut ScriptedServer, client: &Client, path: &'static str) -> Watcher {
     // The reply to `addWatch` is an `ErrorResponse` even on success.
     let reply = ErrorResponse { err: ErrorCode::Ok };
@@ -37,10 +39,13 @@ fn drain(watcher: &mut Watcher) -> Vec<String> {
     }
 }
 
+/// Dropping a `changed` future that was woken but not polled again, as `select!` may do, must leave
+/// the event in the watcher.
 #[test]
 fn a_one_shot_watch_delivers_one_event_also_after_a_cancelled_wait() {
     let (mut server, client) = ScriptedServer::connected();
     let mut watcher = one_shot(&mut server, &client, "/a");
+    // Polls the future once, which registers a waker that counts its wake-ups.
     let changed = ManualTask::pending(watcher.changed());
 
     server.fire_watch(EventType::NodeDataChanged, "/a");
@@ -61,6 +66,7 @@ fn an_event_that_arrives_before_the_watcher_is_polled_is_not_lost() {
     let (mut server, client) = ScriptedServer::connected();
     let mut task = server.start(client.get_data("/a").watch());
 
+    // The reply and the event reach the client in one read, before the caller has its `Watcher`.
     let xid = server.requests.pop_front().unwrap().xid;
     server.write_reply(xid, ErrorCode::Ok, &data_reply("x"));
     server.write_event(EventType::NodeDeleted, "/a");
@@ -134,6 +140,8 @@ fn resync_events_do_not_pile_up() {
     assert_eq!(drain(&mut watcher), ["Resync /a"]);
 }
 
+/// Watchers deliver their buffered events before they report the session's end. A one-shot watch
+/// that has already fired reports no such error.
 #[test]
 fn every_watch_ends_with_its_session() {
     let (mut server, client) = ScriptedServer::connected();
@@ -144,6 +152,7 @@ fn every_watch_ends_with_its_session() {
     server.fire_watch(EventType::NodeCreated, "/tree/a");
     let mut changed = ManualTask::pending(waiting.changed());
 
+    // Disconnects, and answers the next handshake with "session expired".
     server.expire();
 
     let end = WatchEnd::Session(End::Expired);
@@ -153,13 +162,15 @@ fn every_watch_ends_with_its_session() {
     assert_eq!(drain(&mut tree), ["NodeCreated /tree/a", "the watch has ended with its session: expired", "none"]);
     assert_eq!(drain(&mut fired), ["NodeDeleted /fired", "none"]);
 
-    // No watch of the old session is removed from the new one.
+    // The client gets a new session. Dropping the old watchers must send no `removeWatches` in it.
     server.connect(SessionId(0x99));
     drop((fired, waiting, tree));
     server.run_until_idle();
     assert!(server.requests.is_empty(), "{:?}", server.requests);
 }
 
+/// After a reconnect, the client restores persistent watches with `setWatches2`, which servers
+/// before 3.6 refuse. The watcher must then end, instead of waiting forever for events.
 #[test]
 fn an_old_server_ends_a_persistent_watch() {
     let (mut server, client) = ScriptedServer::connected();
@@ -179,6 +190,7 @@ fn a_watch_above_the_limit_fails_at_once_and_blocks_no_other_call() {
     let mut config = config();
     config.limits.watches = 1;
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
+    // This watch counts against the limit at once, before the server has set it.
     let first = client.exists("/first").watch().send();
 
     let mut second = ManualTask::new(client.exists("/second").watch());
@@ -190,7 +202,8 @@ fn a_watch_above_the_limit_fails_at_once_and_blocks_no_other_call() {
     drop((first, third));
 }
 
-/// Otherwise, a program that stores one small event would keep the whole buffer allocated.
+/// An event's path must be a copy, not a slice of the read buffer. Otherwise, a program that stores
+/// one small event would keep the whole buffer allocated.
 #[test]
 fn a_kept_event_shares_no_memory_with_the_read_buffer() {
     let (mut server, client) = ScriptedServer::connected();

@@ -127,6 +127,7 @@ fn a_cut_does_not_wait_for_delayed_replies() {
     let (server, mut client) = connected();
     server.delay_replies(Duration::from_secs(3600));
     client.send(OpCode::Create, &create_request("/a", "", CreateMode::Persistent));
+    // Once the node exists, the server has applied the create, and only its reply is outstanding.
     while server.get("/a").is_none() {
         thread::yield_now();
     }
@@ -189,6 +190,8 @@ fn an_event_reaches_hundreds_of_connections() {
     }
 }
 
+/// A client that keeps sending requests must not block inspection calls such as `get`, and those
+/// calls must not disturb its requests.
 #[test]
 fn inspection_works_while_the_server_is_busy() {
     let server = TestServer::start().unwrap();

@@ -84,6 +84,8 @@ fn a_black_hole_swallows_only_its_own_direction() -> io::Result<()> {
     Ok(())
 }
 
+/// A client that is cut off cannot learn that its server has closed the connection. So the proxy
+/// must keep the client's socket open until `allow`, even if forwarding to the server fails.
 #[test]
 fn a_black_hole_holds_back_a_connection_reset() -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -154,6 +156,7 @@ fn is_echoed(client: &mut TcpStream) -> io::Result<bool> {
     Ok(&text == b"ping")
 }
 
+/// Returns whether 100 ms pass without data, EOF or a reset.
 fn is_silent(stream: &mut TcpStream) -> io::Result<bool> {
     stream.set_read_timeout(Some(Duration::from_millis(100)))?;
     let outcome = stream.read(&mut [0]);

@@ -112,6 +112,7 @@ impl Net {
         Poll::Ready(Ok(count))
     }
 
+    /// Closes the client's side, and sends the server a `Fin`.
     pub(super) fn close_by_client(&mut self, id: u32) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -149,6 +150,8 @@ impl Net {
         }
     }
 
+    /// Sends a server's bytes. If the fault `drops_next_reply` is set, removes one reply from them
+    /// and leaves the connection open. The fault stays set until a whole reply has been removed.
     pub(crate) fn send_to_client(&mut self, id: u32, mut bytes: Bytes) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };

@@ -20,6 +20,7 @@ pub(super) fn add(table: &mut Table) {
     views(table);
 }
 
+/// An election that `candidate` has already won, for the calls that need a leader.
 struct Leader {
     latch: LeaderLatch,
     observer: LeaderObserver,

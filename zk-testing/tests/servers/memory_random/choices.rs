@@ -98,6 +98,8 @@ const PATHS_WITH_QUOTA: [&str; 8] = ["/q", "/q/a", "/q/b", "/q/c", "/q/d", "/q/e
 
 /// Draws any path, or null.
 pub(crate) fn path(rng: &mut Rng, server: &Server) -> Option<Text> {
+    // If quotas are enforced, most requests go to the nodes that define or use one, so that some
+    // writes exceed a limit.
     if server.options().enforce_quota && rng.chance(65) {
         let paths: &[&str] = if rng.chance(20) { &QUOTA_DEFINITIONS } else { &PATHS_WITH_QUOTA };
         return Some(Text::from(rng.pick(paths)));

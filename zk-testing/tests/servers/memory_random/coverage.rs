@@ -104,8 +104,8 @@ impl Coverage {
                 MultiResult::Error(error) => error.err,
                 _ => ErrorCode::Ok,
             };
-            // Operations that succeeded before another one failed are counted apart from
-            // those that were applied.
+            // In a failed multi, each operation before the failing one has an error result with the
+            // code `Ok`. It was rolled back, so it must not count as applied.
             let is_undone = result.header.op == OpCode::Error && err == ErrorCode::Ok;
             self.count(MULTI_OPERATIONS, part, if is_undone { "undone".into() } else { outcome_name(err) });
         }
@@ -267,7 +267,8 @@ const REQUIRED_EVENTS: [(&str, &[&str]); 5] = [
 
 const WATCHER_TYPES: [&str; 6] = ["children", "data", "any", "persistent", "persistent recursive", "unknown"];
 
-/// Returns the outcomes and events that occurred rarely or never.
+/// Returns each required outcome or event that occurred fewer than `RARE_BELOW` times, with its
+/// count. The caller prints them all, but fails a full run only for a count of zero.
 pub(crate) fn rare_required_outcomes(coverage: &Coverage, version: Version) -> Vec<(String, u64)> {
     let mut rare = Vec::new();
     let mut require = |table: &str, row: &str, columns: &[&str]| {

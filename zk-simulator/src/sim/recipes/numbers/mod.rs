@@ -111,6 +111,7 @@ workload! {
     ],
 }
 
+/// What the recipe has reported about one number, to all processes together.
 #[derive(Default)]
 struct NumberRecord {
     /// The sum of the additions that were reported as applied.
@@ -154,6 +155,9 @@ impl Script for NumberScript {
         worker.spawn(worker.clone().run());
     }
 
+    /// Checks that each number is at least the sum of its applied additions, or an update was lost.
+    /// Unless it allows duplicates, it may exceed that sum only by `maybe_applied`. The accounts
+    /// must add up to 0, or a transfer was not atomic.
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
             let NumberRecord { applied, maybe_applied, .. } = *record.borrow();
@@ -340,6 +344,8 @@ impl Worker<NumberScript> {
         }
     }
 
+    /// Moves 1 between the accounts in one transaction, in a random direction, and checks the
+    /// reported outcome against the committed writes.
     async fn transfer(&self, audit: &mut Audit) {
         let [from, to] = ACCOUNTS;
         let retry = self.rng(random_policy);

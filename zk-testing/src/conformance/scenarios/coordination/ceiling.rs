@@ -46,14 +46,18 @@ pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
     with_timeout(guard.release()).await.unwrap();
 }
 
+/// Waiters whose sequence numbers are equal or have wrapped around acquire the lock in the order of
+/// creation. Sorting by number or by name would let a later waiter overtake an earlier one.
 pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
+    // The holder takes `i32::MAX - 1`. Each spawned waiter then gets `i32::MAX`.
     create_with_numbers_left(&server, &client, "/lock", 1).await;
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut guard = with_timeout(lock.acquire()).await.unwrap();
 
-    // A server that handles several creates at once can wrap around to `i32::MIN`. Such a node
-    // must keep its place in the queue, in spite of its low number.
+    // A server that handles several creates at once can wrap around to `i32::MIN`. The test creates
+    // such a node as the third waiter, which must stay third in spite of its low number. The two
+    // layouts give the other waiters the node names of Curator and of Kazoo.
     let overflowed = "/lock/_c_3be498f4-e420-4aaa-bb40-031367eba665-lock--2147483648";
     let first = queue_waiter(&context, &lock, LockLayout::Curator, 1).await;
     let second = queue_waiter(&context, &lock, LockLayout::Kazoo, 2).await;
@@ -62,6 +66,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
     let fifth = queue_waiter(&context, &lock, LockLayout::Kazoo, 5).await;
     let sixth = queue_waiter(&context, &lock, LockLayout::Curator, 6).await;
 
+    // Runs only when `hand_over` awaits it, after `second` has released the lock.
     let fourth_after_overflowed = async {
         // A round trip gives the waiter time to acquire the lock, if it wrongly could.
         with_timeout(client.sync("/")).await.unwrap();
@@ -95,6 +100,9 @@ async fn hand_over(guard: LockGuard, next: impl Future<Output = LockGuard>) -> L
     next_guard
 }
 
+/// A downgrade replaces the writer's node with a reader's node, normally of the same number. Here
+/// all nodes have `i32::MAX`, so the new node would sort last. It must take a lower number, or the
+/// waiting writer could acquire the lock while the downgraded guard still holds it.
 pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     create_with_numbers_left(&server, &client, "/lock", 0).await;

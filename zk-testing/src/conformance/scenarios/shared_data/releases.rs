@@ -47,6 +47,7 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let reader = raw_releases(&two, "/config").follow().unwrap();
     assert!(with_timeout(reader.ready()).await.unwrap().value().is_none());
 
+    // None of these keys is a valid node name, so the recipe must escape them.
     let unusual_keys =
         Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
     let first = publish(&publisher, &unusual_keys).await;
@@ -147,11 +148,14 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     assert_eq!(with_timeout(releases.switch_to(name)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     assert!(client.exists(&release).await.unwrap().is_some());
 
+    // Closing the session deletes the ephemeral marker, so the release now counts as abandoned.
     with_timeout(writer.close()).await;
     assert_eq!(with_timeout(releases.prune()).await.unwrap(), 1);
     assert!(client.exists(&release).await.unwrap().is_none());
 }
 
+/// If the pointer names no intact release, a subscriber reports that in `rejected`, and keeps its
+/// last good settings. The next valid release clears the error.
 pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(context: TestContext) {
     let client = context.client().await;
     let releases = raw_releases(&client, "/config");
@@ -181,6 +185,7 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
     assert_eq!(view.value(), Some(&settings(1, "b")));
 }
 
+/// Clones of a subscriber share its watch, which must last until the last clone is dropped.
 pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();

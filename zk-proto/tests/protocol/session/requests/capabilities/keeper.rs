@@ -78,6 +78,7 @@ fn keeper_gets_only_operations_that_it_supports() {
         let mut pair = keeper_with_features(flags);
 
         pair.submit(&Create2::new("/a", b""), 'a');
+        // `'p'` tags the request, and `"p"` tags the watch.
         pair.watch(&watched, 'p', "p");
         // None of these flags enables `whoAmI`, so it is never sent.
         pair.submit(&WhoAmI, 'w');
@@ -97,6 +98,7 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
 
     assert_eq!(pair.take_request().record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
+    // The request `'r'` fails as if the server had refused it, although only `'p'` was sent.
     assert_eq!(pair.take_events(), ["r: Server(Unimplemented)"]);
 }
 
@@ -109,6 +111,8 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     let valid_until = |pair: &Pair| pair.session().valid_until().unwrap();
     let initial_validity = valid_until(&pair);
 
+    // For one session timeout, the server answers a read each second, but no ping. The session must
+    // keep pinging in spite of that traffic.
     let mut unanswered_pings = 0;
     for _ in 0..30 {
         pair.advance(Duration::from_secs(1));
@@ -147,6 +151,8 @@ fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
     }
 }
 
+/// ZooKeeper replies in order, but on Keeper the reply to a ping may overtake that to an earlier
+/// read. The session must not conclude that the reply to the read was lost.
 #[test]
 fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     let mut pair = keeper_with_features(&[]);
