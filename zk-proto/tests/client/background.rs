@@ -4,7 +4,8 @@
 //! closing client does not wait for a new connection, so a disconnect ends that period.
 //!
 //! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
-//! virtual time.
+//! virtual time. `answer` replies to the oldest pending request, and then runs the driver.
+//! `ManualTask::pending` polls a future once; `result` asserts that it was woken and is complete.
 
 use std::{
     future::poll_fn,
@@ -35,6 +36,8 @@ fn the_driver_polls_background_tasks() {
     assert_eq!(read.lock().unwrap().as_deref(), Some(&b"x"[..]));
 }
 
+/// Dropping the application's last `Client` closes the session. A task's `Background` handle and
+/// its clones do not count, or a task that never ends would keep the session open forever.
 #[test]
 fn background_tasks_do_not_keep_the_session_open() {
     let (mut server, client) = ScriptedServer::connected();
@@ -112,6 +115,7 @@ fn a_disconnected_client_closes_without_a_grace_period() {
     }
 }
 
+/// A task that always wakes itself must not trap the driver in `poll_work`, and so starve its I/O.
 #[test]
 fn poll_work_polls_a_self_waking_task_only_once() {
     let (mut server, client) = ScriptedServer::connected();

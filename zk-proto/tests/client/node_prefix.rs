@@ -5,6 +5,9 @@
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The lock
 //! is at `/l`, with nodes such as `n_0000000000`.
+//!
+//! `disconnect_at_next(op, Lost::Reply)` lets the server apply the next such request, and breaks
+//! the connection before the reply. `wait_for_retries` lets 12 s pass, for background cleanup.
 
 use crate::{late_writes::prefixed_lock, prelude::*};
 
@@ -43,6 +46,7 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
                     env.disconnect_at_next(OpCode::Create2, Lost::Reply);
                 }
 
+                // Cancels a second acquire. Its cleanup must delete node 1, and spare node 0.
                 drop(start_acquire(&env).await);
 
                 assert_keeps_node(&env, unpolled, 0).await;

@@ -52,7 +52,8 @@ async fn put_all(queue: &Queue, items: usize) {
     assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
 }
 
-/// Nine ephemeral paths of 30,000 characters exceed the threshold of 256 KiB.
+/// Makes the session of `env.client` delete receipts early: nine ephemeral paths of 30,000
+/// characters exceed the threshold of 256 KiB.
 async fn turn_on_early_deletes(env: &TestEnv) {
     for number in 0..9 {
         env.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
@@ -150,7 +151,8 @@ fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
     run_with_short_session(async |env| {
         let queue = exact_queue(&env.client, "/q").await;
         turn_on_early_deletes(&env).await;
-        // A stalled server keeps the first copy of the put, and may still apply it later.
+        // The connection breaks at the put's `multi`, so the client resends the put. A stalled
+        // server keeps the first copy, and may still apply it later.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
 
         put_all(&queue, 1).await;

@@ -3,6 +3,10 @@
 //! Most tests play the server through a `ScriptedServer`, which also runs the client's driver in
 //! virtual time. It answers the oldest pending request first. `reconnect` loses pending ones. One
 //! test instead uses an in-memory server (`TestEnv`), to check the data that recipes write.
+//!
+//! A call in a `ManualTask`, as `server.start` returns it, advances only when the test polls it. So
+//! `assert!(call.is_pending())` is also a step: the call handles its replies and queues its next
+//! requests, which `run_until_idle` then sends.
 
 use zk_proto::{
     Zxid,
@@ -188,6 +192,9 @@ fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Optio
     }
 }
 
+/// Two contenders share a session. The waiter loses the reply to its create, and searches the
+/// session's nodes for its own, just as the holder releases. If the waiter adopted the holder's
+/// node, it would hold the lock with a node that no longer exists.
 #[test]
 fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted() {
     let (mut server, client) = ScriptedServer::connected();

@@ -15,6 +15,8 @@ use zk_proto::{
 use zk_testing::sim::{self, Application, Config, Coverage, Fault, Faults, Mixed, Process, Refusal, Rng, Workload};
 use zk_testing::size::sized;
 
+/// Runs each seed, and panics if a run fails any of the simulator's checks. Returns the total
+/// coverage.
 fn run_all(seeds: Range<u64>, config: &Config, workload: &dyn Workload) -> Coverage {
     let mut coverage = Coverage::default();
     for seed in seeds {
@@ -213,12 +215,14 @@ impl Application for Reconfigured<Box<dyn Application>> {
     }
 }
 
+/// Runs each seed, and returns the names of the simulator's checks that have failed.
 fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'static str> {
     let failures = seeds.filter_map(|seed| sim::run(seed, &Config::default(), workload).err());
     failures.map(|failure| failure.violation.check).collect()
 }
 
-/// In `Load`, clients hold locks while they send bursts of requests.
+/// In `Load`, clients hold locks while they send bursts of requests. The bursts must be large
+/// enough to need the in-flight limit, or `Load` would not detect a bug in that limit.
 #[test]
 fn the_load_workload_fails_without_an_in_flight_limit() {
     let unlimited = Reconfigured {

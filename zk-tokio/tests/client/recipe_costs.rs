@@ -60,8 +60,8 @@ impl TestContext {
         let paths: Vec<String> = names.map(|name| format!("{parent}/{name}")).collect();
         self.runtime.block_on(async {
             zk_tokio::recipes::ensure_path(&self.client, parent, None).await.unwrap();
-            for paths in paths.chunks(CREATES_PER_MULTI) {
-                let multi = paths.iter().fold(self.client.multi(), |multi, path| multi.create(path, b"data"));
+            for batch in paths.chunks(CREATES_PER_MULTI) {
+                let multi = batch.iter().fold(self.client.multi(), |multi, path| multi.create(path, b"data"));
                 multi.await.unwrap();
             }
         });
@@ -115,6 +115,8 @@ fn numbered_name(number: usize) -> String {
     format!("n{number}")
 }
 
+/// The consumer of a long queue reuses its child list, which it has read during the warm-up. So a
+/// take only reads and deletes one item.
 #[test]
 fn taking_from_a_queue_costs_the_same_however_long_it_is() {
     let name = |number| format!("qn-{number:010}");

@@ -8,7 +8,8 @@
 //! lives. The client deletes such *orphans* after each reconnect.
 //!
 //! Tests run against an in-memory server in virtual time. Recipes keep their nodes at or below
-//! `/a`.
+//! `/a`. `wait_for_retries` lets 12 s pass, so that background work finishes. `expect_blocked` and
+//! `expect_kept_node` wait as long before they check.
 
 use super::{
     PrintOnPanic,
@@ -49,6 +50,7 @@ impl Restore {
     async fn apply_and_refill(self, env: &TestEnv, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
         let session = env.client.session();
         let highest_zxid = env.zxid();
+        // Disconnects all clients. Until `let_old_clients_reconnect`, only new ones can connect.
         env.restore(backup);
         if self.is_ensemble {
             env.server().begin_epoch();
@@ -89,6 +91,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let own = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
+        // The backup is current, so the holder loses its node only if its session expires.
         restore.apply(env, env.backup()).await;
         assert_eq!(holder.reports_held(), restore.keeps_sessions);
         assert_eq!(env.data(&own).is_some(), restore.keeps_sessions);
@@ -163,6 +166,8 @@ fn check_watching(recipe: &Watching) {
     });
 }
 
+/// Takes a backup, and only then runs `change`. After the restore, the recipe must show the text
+/// from the backup again, and must still follow later writes.
 async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Restore, change: impl Future<Output = ()>) {
     write_as_new_client(env, recipe, "good").await;
     let view = (recipe.follow)(&env.client);

@@ -7,6 +7,10 @@
 //! are redundant, such as `guard.run` around work that also waits for `guard.lost()`.
 //!
 //! `run.scaled(n)` is `n`, unless the test runs with `--scale`.
+//!
+//! `repeat_on_contenders` measures a closure that runs four times on each of eight concurrent
+//! clients, and gets the client's index. `work_and_check_guard` sleeps for 10 ms, and then fails if
+//! the guard is lost.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 

@@ -2,6 +2,10 @@
 //! most, all members start at once.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
+//! Costs count from `start_measuring_with_fault_at_ms` on, except those of `run.unmetered_client`.
+//!
+//! `run.scaled(n)` is `n`, unless the test runs with `--scale`. `connect_clients(n)` connects
+//! `run.scaled(n)` clients. `with_background(a, b)` runs both futures until `b` is done.
 
 use std::cell::Cell;
 

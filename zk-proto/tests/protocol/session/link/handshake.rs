@@ -51,6 +51,8 @@ fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() 
         let reported = pair.take_events();
         assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");
         assert_eq!(pair.take_ops(), []);
+        // A ping is due within a third of the effective timeout. In the last round, a client that
+        // had adopted the granted 30 s would not ping after these 2 s.
         pair.advance(Duration::from_millis(effective_ms / 3));
         assert_eq!(pair.take_ops(), [OpCode::Ping], "the negotiated timeout sets the ping interval");
         pair.disconnect();
@@ -149,6 +151,8 @@ fn a_truncated_connect_response_causes_a_disconnect() {
     }
 }
 
+/// `open` only makes the session queue its connect request. The test never takes that output, so
+/// the request is still unsent when the response arrives.
 #[test]
 fn a_response_before_the_connect_request_causes_a_disconnect() {
     let mut pair = Pair::new(default_config());

@@ -9,6 +9,8 @@
 
 use crate::session::support::*;
 
+/// A driver may report I/O of a connection that the session has already replaced. Such calls must
+/// not fire a watch, break the current link, or take a request that is meant for it.
 #[test]
 fn calls_with_an_old_link_id_are_ignored() {
     let mut pair = Pair::connected();
@@ -19,6 +21,8 @@ fn calls_with_an_old_link_id_are_ignored() {
     pair.answer_next(&error_code_ok);
     let old = pair.link_id();
     pair.reconnect();
+    // Discards the events so far, and sends the request that restores the watch. Any later event or
+    // output then comes from the calls below.
     pair.take_events();
     pair.flush();
     let link = pair.link_id();

@@ -135,9 +135,12 @@ impl RandomRun {
         }
     }
 
+    /// Takes up to one, up to three, or all events, so that the event queue sometimes fills up.
     fn poll_some_events(&mut self) {
         for _ in 0..self.rng.choose(&[1, 3, usize::MAX]) {
             let Some(event) = self.session.poll_event() else {
+                // The queue is empty. With honest servers, the ledger now checks that no watch
+                // still awaits its resync event.
                 self.ledger.on_drained();
                 return;
             };
@@ -165,6 +168,7 @@ impl RandomRun {
         self.run_timers();
     }
 
+    /// Fires the timers, and checks that none is still due, which would make an event loop spin.
     fn run_timers(&mut self) {
         self.session.handle_timeout(self.now);
         let next = self.session.poll_timeout();

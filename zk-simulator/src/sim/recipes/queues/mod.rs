@@ -66,7 +66,8 @@ const FOREIGN_CHILD: &str = "stranger";
 /// The length of the counter at the end of a sequential node's name.
 const SEQUENCE_DIGITS: usize = 10;
 
-/// State that all clients of a queue workload share.
+/// What a queue workload records about its clients, and how it paces their takes. All clients share
+/// one instance. It contains no `Client` handles.
 #[derive(Default)]
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
@@ -108,10 +109,11 @@ impl Clients {
         task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
-    /// Awaits `call`, which takes an item, and counts the outcome. Returns `Ok(None)` if it got no
-    /// item or was cancelled.
+    /// Awaits `call`, which takes an item, and counts the outcome. Returns `Ok(None)` if `call` got
+    /// no item or was cancelled.
     ///
-    /// Only `Attempt::Wait` uses `on_poll`, which then runs before each poll of `call`.
+    /// `on_poll` lets a workload observe a take that waits without a limit, for example to count
+    /// its polls. So it runs only with `Attempt::Wait`, before each poll of `call`.
     async fn take<T>(
         &self,
         task: &Task,
@@ -137,6 +139,8 @@ impl Clients {
             // The call was cancelled.
             None => None,
         };
+        // Coverage counters. In order: a try got an item, a try got none, a take timed out, and a
+        // take was cancelled.
         match (attempt, &taken) {
             (Attempt::Try, Some(_)) => task.count("tried and taken"),
             (Attempt::Try, None) => task.count("tried in vain"),
@@ -152,8 +156,8 @@ impl Clients {
 ///
 /// A `Task` is a simulated process with its client. `count` records that a run has reached a case.
 impl Task {
-    /// Returns whether the client still takes items: until all processes must leave, or it has
-    /// ended.
+    /// Returns whether the client still takes items: until `Phase::Leaving` begins, or the client
+    /// has ended.
     fn should_keep_taking(&self) -> bool {
         self.phase() < Phase::Leaving && !self.has_client_ended()
     }
@@ -173,17 +177,20 @@ impl Task {
         }
     }
 
-    /// Awaits `put`, which uses the subtrees at `roots`. Returns `None` if it was cancelled: after
-    /// `max_polls` polls, or at the end of the run.
+    /// Awaits `call`, which puts an item, and counts the outcome. Returns `None` if `call` was
+    /// cancelled: after `max_polls` polls, or when `Phase::Leaving` begins.
+    ///
+    /// `roots` are the subtrees that `call` uses. The simulator may set a quota or an ACL there,
+    /// which makes servers refuse requests.
     async fn put(
         &self,
         roots: &[&str],
-        put: impl Future<Output = Result<Put, Error>>,
+        call: impl Future<Output = Result<Put, Error>>,
         max_polls: usize,
     ) -> Option<Result<Put, Error>> {
         // Lets `check_error` tell whether an injected refusal has hit one of this call's requests.
         let scope = self.call_scope(roots);
-        let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, max_polls)).await.flatten();
+        let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(call, max_polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),
             Some(Ok(Put::Unknown)) => self.count("put perhaps"),

@@ -93,6 +93,7 @@ async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
         let client = &clients[number % CLIENTS];
         let lock = Lock::new(client, "/lock").unwrap().fast_handover();
         let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
+        // Polls the newcomer until its node exists. The `sync` only waits for a round trip.
         while server.children("/lock").unwrap().len() <= number {
             poll_waiters(slice::from_mut(&mut newcomer)).await;
             with_timeout(client.sync("/")).await.unwrap();
@@ -117,6 +118,7 @@ fn assert_constant_cost(costs: &[Traffic]) {
         assert_eq!(requests, expected_requests, "hand-over {number}");
         assert!(expected.data_reads.contains(&reads), "hand-over {number}: {reads} reads");
 
+        // Each request gets one reply. The server's other frames are watch events.
         let replies: u64 = cost.requests.values().sum();
         assert!(
             cost.frames_sent <= replies + MAX_EVENTS_PER_HANDOVER,

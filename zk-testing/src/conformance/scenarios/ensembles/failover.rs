@@ -58,6 +58,7 @@ fn spawn_writer(context: &TestContext, client: &Client) -> Spawned<Writes> {
     })
 }
 
+/// The session, its ephemeral node, its watches and its confirmed writes survive both failures.
 pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_dies(context: TestContext) {
     let ensemble = Ensemble::start(3).unwrap();
     let client = connect_to_a_follower(&context, &ensemble, Duration::from_secs(10)).await;
@@ -76,6 +77,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     ensemble.server(first).kill().unwrap();
     wait_for_resume(&mut states).await;
     assert_ne!(serving_member(&client, &ensemble), first);
+    // Restarts the killed member, so that a quorum remains when the leader dies.
     ensemble.start_again(&[first]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
 

@@ -306,6 +306,7 @@ pub async fn beyond_a_quota(context: TestContext) {
         client.create("/limited/3", b"") => QuotaExceeded,
         client.create("/limited/3", b"").ephemeral() => QuotaExceeded,
         client.create("/limited/n-", b"").sequential() => QuotaExceeded,
+        // `/limited/2` uses 10 of the 20 bytes, so 11 more are too many, and 10 fill the quota.
         client.set_data("/limited/1", b"01234567890") => QuotaExceeded,
         client.set_data("/limited/1", b"0123456789") => Ok,
         client.multi().create("/limited/3", b"") => QuotaExceeded,

@@ -166,7 +166,10 @@ pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
     wait_until(|| context.watched_paths(session).is_empty()).await;
 }
 
+/// After a lost reply, `compare_and_set` must report its write as applied. A plain retry would find
+/// the entry changed by that very write, and decline.
 pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) {
+    // Each run gets a new empty node at `path`, and a `client` whose proxy drops the reply.
     losing_replies(&context, async |client, path, _| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let map = map(&client, &format!("{path}/map")).unique_writes();

@@ -63,7 +63,8 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
         calls += 1;
         let rule = nodes.read("/rule").await?.unwrap();
         if calls == 1 {
-            // Causes a conflict: this write is applied between the read and the commit.
+            // Causes a conflict. `send` queues this write at once, and `detach` ignores its reply.
+            // The commit follows in the same session, so the write is applied first.
             client.set_data("/rule", b"off").send().detach();
         }
         nodes.write("/act", rule)
