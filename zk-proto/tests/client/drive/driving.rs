@@ -43,6 +43,7 @@ fn many_answered_callers_send_their_next_requests_in_one_write() {
     config.limits.min_in_flight_requests = 100;
     let mut driven = DrivenClient::new(one_host(), config);
     driven.run_until_idle();
+    // `ManualTask::pending` wraps an unfinished future that the test polls by hand.
     let mut reads: Vec<_> = (0..100).map(|_| ManualTask::pending(driven.client.get_data("/").send())).collect();
     driven.poll();
     driven.net.serve();
@@ -52,6 +53,7 @@ fn many_answered_callers_send_their_next_requests_in_one_write() {
     let event_loop = &mut driven.event_loop;
     assert!(event_loop.poll().is_pending() && event_loop.wakes.take_count() > 0, "the loop yields and wakes itself");
     let client = &driven.client;
+    // Each caller takes its reply and queues another read. The next poll writes all 100 reads.
     let more: Vec<_> = reads.iter_mut().map(|read| read.result().map(|_| client.get_data("/").send())).collect();
     assert!(event_loop.poll().is_pending());
     assert_eq!(event_loop.wakes.take_count(), 0, "no further wake-up is needed");
@@ -99,6 +101,8 @@ fn a_large_payload_is_written_at_once_and_its_reply_takes_few_reads() {
     assert!(reads <= 8, "{reads} reads");
 }
 
+/// Each request postpones the next ping, but the driver must not reset its timer each time.
+/// `advance` moves the clock, and then runs the loop and the server until both are idle.
 #[test]
 fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
     let mut driven = connected();

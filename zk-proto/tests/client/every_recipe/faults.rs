@@ -6,6 +6,8 @@
 //! session is lost. The fault does not recur, so one retry must succeed. In the end, the client
 //! must have left no ephemeral node.
 //!
+//! "Our" client is `env.client`. The rival or "other" client, `env.other_client`, gets no faults.
+//!
 //! Separate runs apply each write *late*: a server stalls with the write, the client reconnects and
 //! carries on, and only then does the write take effect.
 
@@ -170,7 +172,8 @@ async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
     assert_count_matches((recipe.count_applied)(env), &[theirs, ours]);
 }
 
-/// Waits behind a rival, acquires, and must then notice that its node is deleted.
+/// Our client waits while a rival holds, and must acquire only after the rival's release. The test
+/// then deletes our node, and our guard must report the loss.
 async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let rival = (recipe.acquire_as_rival)(&env.other_client).await.unwrap();
@@ -218,7 +221,8 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     env.expect_completes(rival).await.unwrap();
 }
 
-/// Checks that a view shows each change, including those around a reconnect.
+/// Checks that a view, such as a cache, shows each change, including those around a reconnect.
+/// `recipe.follow` starts the view, and `recipe.write` stores a text at or below `/a`.
 async fn follow_changes(env: &TestEnv, recipe: &Watching) {
     let client = &env.client;
     let other = &env.other_client;
@@ -337,6 +341,7 @@ fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
             None => {}
         }
     }
+    // `result` is an error here. The helper panics unless the injected fault explains it.
     assert!(env.none_if_injected_error(result).is_none());
     Applied::No
 }

@@ -22,11 +22,14 @@ use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
+    /// The client cannot reach the server.
     Outage,
+    /// The task that runs the client's I/O and timers is not polled, but the holder still runs.
     BlockedDriver,
     /// A holder confirms its session with a periodic `sync`. If the server throttles each one, the
     /// guard is lost although the client stays connected.
     ThrottledSyncs,
+    /// Another client deletes the guard's node.
     Removed,
     Expired,
     Closed,
@@ -72,6 +75,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
             let _label = PrintOnPanic(format!("{cause:?}, {}", query.name));
             let effects = case.run(Some(index));
             if query.releases_node && cause.node_survives() {
+                // The baseline has kept the node, so it is `lost` that must delete it.
                 // `keeps_holding` is false here, because no query of an election releases its node.
                 assert!(!effects.has_node);
             } else {

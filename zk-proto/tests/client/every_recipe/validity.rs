@@ -36,12 +36,14 @@ async fn check_expiry_during_acquire(env: &TestEnv, recipe: &Exclusive, polls: u
     (recipe.prepare)(&env.other_client).await.unwrap();
     let mut acquiring = (recipe.acquire)(&env.client);
     for _ in 0..polls {
+        // An acquire that finishes before the expiry leaves nothing to check.
         if poll_once(&mut acquiring).await.is_some() {
             return;
         }
         env.sleep_ms(1).await;
     }
     env.expire(&env.client);
+    // The client starts a new session during this sleep, while `acquiring` is not polled.
     env.wait_for_retries().await;
 
     if let Some(Ok(holder)) = poll_once(&mut acquiring).await {

@@ -82,6 +82,8 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
     });
 }
 
+/// A `KeptNode` maintains a node until its handle is dropped. The client then retries the delete in
+/// the background. It must warn at the first failure only, and log when the node is gone.
 #[test]
 fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
     with_recorder(Recorder::default(), |recorder| {
@@ -210,6 +212,8 @@ fn a_lost_connection_names_its_server_and_not_the_next_one() {
     });
 }
 
+/// The server grants 9 s, whether the client asks for less or for more. Only the first handshake
+/// may warn of that: not the reconnect, and not the new session after an expiry.
 #[test]
 fn a_changed_session_timeout_is_traced_once() {
     for requested_ms in [1_000, 60_000] {

@@ -252,6 +252,7 @@ mod tests {
         }
     }
 
+    /// Returns a history with only the root node, in which zxid 1 has begun `SESSION`.
     fn oracle_with_session() -> Oracle {
         let mut oracle = Oracle::with_history("");
         commit(&mut oracle, 1, vec![Effect::Began { timeout_ms: 5_000 }]).unwrap();
@@ -286,6 +287,8 @@ mod tests {
         assert!(late.unwrap_err().what.contains("not there"));
     }
 
+    /// Each case commits one transaction of `SESSION` to a fresh history, which has only the root
+    /// node and that live session. `error` is a part of the expected violation's message.
     #[test]
     fn an_impossible_history_is_rejected() {
         let set = |version| Effect::DataSet { path: "/a".into(), data: None, version };
@@ -296,6 +299,7 @@ mod tests {
         }
         let cases = [
             Case { zxid: 2, effects: vec![created("/a", None), created("/a", None)], error: "is created although" },
+            // A missing node cannot be deleted.
             Case { zxid: 2, effects: vec![deleted("/a")], error: "is changed although" },
             // A create also changes the parent, which is missing here.
             Case { zxid: 2, effects: vec![created("/a/b", None)], error: "is changed although" },
@@ -304,8 +308,9 @@ mod tests {
                 effects: vec![created("/a", None), created("/a/b", None), deleted("/a")],
                 error: "it has children",
             },
+            // A new node has version 0, so its first write must produce version 1.
             Case { zxid: 2, effects: vec![created("/a", None), set(2)], error: "gets version 2" },
-            // Zxid 1 has already begun the session.
+            // Zxids must increase, and the session's creation has already used zxid 1.
             Case { zxid: 1, effects: vec![], error: "comes behind" },
             Case { zxid: 2, effects: vec![Effect::Began { timeout_ms: 1 }], error: "begins again" },
             Case { zxid: 2, effects: vec![Effect::Ended, Effect::Ended], error: "ends without" },

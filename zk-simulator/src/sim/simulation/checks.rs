@@ -33,6 +33,8 @@ impl Simulation {
             if net.checker.heartbeats.may_be_unreported(session, net.now) {
                 continue;
             }
+            // The client has told its application that the session cannot expire before
+            // `valid_until`. That time is on the process's own clock, which may be skewed.
             let valid_until = inspection.valid_until.map(|local_time| running.clock.simulated_time(local_time));
             sessions::check_validity(*process, session, valid_until, net.now)?;
             // A client that has given up the session is not expected to keep it alive.

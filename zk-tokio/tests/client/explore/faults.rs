@@ -23,6 +23,8 @@ fn run_only<F: Future<Output = TestResult>>(name: &str, test: impl FnMut(Cluster
     Explorer::new().only(name).run(test);
 }
 
+/// Injects each fault at the create of `/node` (request 2), while the session owns the ephemeral
+/// node `/mine` (request 1). The next successful read shows which of the two nodes exist.
 #[test]
 fn write_outcome_and_recovery_time_per_fault() {
     struct Case {
@@ -32,7 +34,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         returns_after_secs: u64,
         /// Whether the next successful read shows the written node.
         write_visible: bool,
-        /// Whether it shows the first session's ephemeral node.
+        /// Whether that read shows the first session's ephemeral node.
         ephemeral_visible: bool,
         /// The earliest time of that read.
         recovers_after_secs: u64,
@@ -164,6 +166,8 @@ fn write_outcome_and_recovery_time_per_fault() {
     }
 }
 
+/// Each of these faults expires the session of `client`. As on a real server, its ephemeral node
+/// must stay for at least the session timeout. `other` gets no faults, and times the deletion.
 #[test]
 fn a_session_expires_after_its_timeout_and_not_before() {
     let runs = [
@@ -244,6 +248,8 @@ fn a_slow_request_is_lost_with_its_connection() {
     });
 }
 
+/// `Fault::Lagging` hides recent writes that a client has not seen. `writer` gets no faults, so the
+/// explorer can inject the fault only at the one read of `client`.
 #[test]
 fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
     let versions = RefCell::new(Vec::new());
@@ -280,6 +286,8 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
             writer.set_data("/a", b"2").await?;
 
             let start = Instant::now();
+            // The lag begins at this read, request 2 of `client`. Until the server catches up,
+            // `client` sees neither the write of "2" nor the creation of `/b`.
             let (data, _, mut watcher_of_a) = client.get_data("/a").watch().await?;
             assert_eq!(data, "1");
             writer.create("/b", b"").await?;
@@ -301,6 +309,8 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
     }
 }
 
+/// No fault may hide what a client already knows: its own write, or a change that a watch has
+/// reported. The explorer reruns the closure once for each fault that it can inject into `client`.
 #[test]
 fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
     Explorer::new().run(async |cluster: Cluster| -> TestResult {
@@ -310,6 +320,7 @@ fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
         retry_on_fault(|| client.set_data("/old", b"mine")).await?;
         let (_, mut watcher) = retry_on_fault(|| client.exists("/news").watch()).await?;
         writer.create("/news", b"").await?;
+        // The watch fails if the fault ends the session. A stale read of `/news` is then allowed.
         let was_notified = watcher.changed().await.is_ok();
         // A write that the client has not seen, so that a lagging server has something to hide.
         writer.create("/later", b"").await?;
@@ -320,6 +331,9 @@ fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
     });
 }
 
+/// `Cluster::process` groups tasks and clients like an OS process. A pause or crash at client 1
+/// must also stop the second client, which the session count shows, and the spawned task, which its
+/// ticks show. A restart runs the process's closure again.
 #[test]
 fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
     struct Case {
@@ -350,7 +364,7 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
                 let log = log.clone();
                 let captured_cluster = captured_cluster.clone();
                 async move {
-                    // Both belong to the process, whichever handle connects them.
+                    // Both clients belong to the process, whichever handle connects them.
                     let clients = [process.connect().await?, captured_cluster.connect().await?];
                     let ticks = process.spawn(async move {
                         while log.send(start.elapsed().as_secs()).is_ok() {

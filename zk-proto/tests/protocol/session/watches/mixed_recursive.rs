@@ -9,6 +9,8 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
+//! `pair.watch` only submits a watch request, while `set_watch` also answers it. `take_ops` returns
+//! the opcodes of the requests that the session has sent and the test has not yet taken.
 
 use zk_proto::record::ExistsRequest;
 
@@ -51,6 +53,8 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
     // session reads the `cversion` of `/a`.
     assert_eq!(pair.take_ops(), [OpCode::Exists], "the session checks for unreadable children");
 
+    // The server has one recursive watch for both "tree" and "node". So the session must remove
+    // "tree" only locally, and keep deriving events for "node".
     unwatch(&mut pair, tree).unwrap();
 
     assert_eq!(pair.take_ops(), [], "a removal would take the persistent watch with it");
@@ -194,6 +198,8 @@ fn answer_with_cversion(pair: &mut Pair, cversion: i32) {
     pair.answer(&set, &[]);
 }
 
+/// Answers the pending `addWatch` requests, and discards the results. Asserts that the last request
+/// is recursive, because a server before 3.9 keeps only that last mode.
 fn answer_expecting_recursive_mode_last(pair: &mut Pair) {
     let sent = pair.take_requests();
     let last = sent.last().unwrap().record::<AddWatchRequest>();

@@ -56,6 +56,8 @@ impl RandomRun {
         }
     }
 
+    /// Delivers some of the server's output, which may end in the middle of a frame. With a hostile
+    /// server, sometimes flips one bit of it.
     pub(crate) fn receive_some_bytes(&mut self) {
         let Some(id) = self.wanted_link() else { return };
         let link = self.links.entry(id).or_default();
@@ -103,7 +105,8 @@ impl RandomRun {
         }
     }
 
-    /// Answers the session's `isro` probe for a writable server.
+    /// Answers the `isro` probe with which a read-only session looks for a writable server. Half of
+    /// the probes end the ensemble's partition, so that the answer is "rw".
     pub(crate) fn answer_probe(&mut self) {
         let Some((probe, _)) = self.session.wants_probe() else { return };
         self.session.handle_connected(probe, self.now);
@@ -122,6 +125,7 @@ impl RandomRun {
         self.session.handle_disconnected(id, self.now);
     }
 
+    /// Returns the connection that the session is using or wants dialled, if any.
     pub(crate) fn wanted_link(&self) -> Option<LinkId> {
         match self.session.wants() {
             Wants::Link { id, .. } => Some(id),

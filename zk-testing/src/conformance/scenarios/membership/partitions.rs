@@ -36,8 +36,8 @@ async fn wait_for_members(share: &Share, ids: &[&str]) {
     wait_for_share(share, |state| state.members.iter().map(|id| &**id).eq(ids.iter().copied())).await;
 }
 
-/// Takes partitions until the member has all that it is assigned, and asserts that it has no
-/// others.
+/// Adds partitions to `owned` until the member has all that are assigned to it, and asserts that it
+/// has no others. `Share::next` returns a partition once the member holds its lock.
 async fn take_assigned(share: &Share, mut owned: Vec<Partition>) -> Vec<Partition> {
     let assigned = share.state().due;
     while owned.len() < assigned.len() {
@@ -99,6 +99,8 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     assert_eq!(take_assigned(&ann, owned_by_ann).await.len(), 5);
 }
 
+/// `Partition::ended` asks the owner to stop, but does not release the lock. Otherwise, Bob could
+/// begin to work on a partition while Ann is still working on it.
 pub async fn a_partition_is_reassigned_only_after_its_release(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;

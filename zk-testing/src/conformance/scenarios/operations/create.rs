@@ -53,6 +53,8 @@ pub async fn a_container_is_deleted_after_its_last_child(context: TestContext) {
     assert_eq!(next_event(&mut watcher).await, (NodeDeleted, "/container".into()));
 }
 
+/// The server deletes a childless TTL node that has not been modified within its TTL. It looks for
+/// such nodes only periodically, so the scenario waits for each deletion with a watch.
 pub async fn a_node_with_a_ttl_is_deleted_when_it_is_unused(context: TestContext) {
     let client = context.client().await;
     let ttl = Duration::from_millis(1);
@@ -150,7 +152,7 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
 
     // This server answers `Unimplemented` to a TTL. An unknown operation gets the same code,
     // followed by a disconnect, and the client must not confuse the two. This refusal must harm
-    // neither the request queued behind it nor the session.
+    // neither the request sent after it nor the session.
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
     let after = client.create("/node", b"").container().send();
 

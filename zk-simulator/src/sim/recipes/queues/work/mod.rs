@@ -4,13 +4,16 @@
 //! *claim*. If the consumer's session expires during the work, the claim disappears, and another
 //! consumer can take the item.
 //!
-//! Here, consumers work for a random time, and then acknowledge or abandon the item. Once faults
-//! have ended, they acknowledge each item at once, to drain the queues. [`history`] and
-//! [`deliveries`] have the checks.
+//! [`history`] and [`deliveries`] have the checks. A run has three phases:
+//!
+//! 1. Faults are injected, and clients are *active*: producers put items. Consumers work on an item
+//!    for a random time, and then *settle* it: they acknowledge it or give it back.
+//! 2. Faults have ended. Producers stop, and consumers acknowledge each item at once, to drain the
+//!    queues. The run then comes to *rest*, and `check_at_rest` runs once.
+//! 3. At shutdown, waiting calls are cancelled, and clients close.
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
-//! is the state that all processes have in common. `check_at_rest` runs once, after the faults have
-//! ended and the clients have had time to finish.
+//! is the state that all processes have in common.
 
 mod deliveries;
 mod history;
@@ -238,8 +241,10 @@ impl Worker<WorkScript> {
             let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
             self.shared.history.borrow_mut().add(self.number(), item)
         };
-        // `self.put` cancels the call after `max_polls` polls. One put in ten gets such a limit.
-        // The first argument of `self.put` is where an injected quota or ACL may justify an error.
+        // Below, `queue.put` and its variants are the calls under test. `self.put` is the
+        // simulator's wrapper: it awaits the call, and cancels it after `max_polls` polls. One put
+        // in ten gets such a limit. An error fails the run, unless the client has ended, or a quota
+        // or ACL injected on `paths.queue` has refused the call.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 10, max_polls: 10 });
         match queue {
             AnyQueue::Ids(queue) => {
@@ -269,7 +274,7 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Works on items until all processes must leave, or the client has ended.
+    /// Works on items until shutdown, or until the client has ended.
     async fn consume(self, queue_index: usize, queue: AnyQueue) {
         let paths = &self.shared.paths[queue_index];
         let is_ordered = !self.once_in(4);
@@ -311,6 +316,8 @@ impl Worker<WorkScript> {
         };
         // The scope lets `check_error` find the refusals that were injected into this call.
         let scope = self.call_scope(&[paths.queue]);
+        // `clients.take` awaits `call`, and drops it part-way for `Attempt::Cancel`. It offers a
+        // hook for each poll of a waiting take, which this workload does not need.
         let ignore_polls = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
         // guarantees that only within one session.
@@ -342,6 +349,7 @@ impl Worker<WorkScript> {
         self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
     }
 
+    /// Consumes one item that was moved to the dead-letter queue after `max_claims` claims.
     async fn take_dead_letter(&self, queue: &AnyQueue) {
         let AnyQueue::Plain(queue) = queue else { return };
         if let Ok(Some(dead_letter)) = queue.dead_letters().try_take().await {
@@ -390,6 +398,8 @@ impl Worker<WorkScript> {
         }
     }
 
+    /// Sometimes deletes the claim or the entry during the work, as an operator might. Records the
+    /// path first, so that the checks do not blame the queue for the deletion.
     async fn maybe_delete_claim_or_entry(&self, delivery: &Delivery) {
         let (path, counter) = match self.below(25) {
             0 => (delivery.claim(), "claim deleted by an operator"),
