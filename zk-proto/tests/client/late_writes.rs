@@ -374,6 +374,8 @@ fn the_first_addition_to_a_number_is_applied_once() {
     });
 }
 
+/// A write that the server applied before it stalled cannot arrive late. A call that finds its
+/// write applied must return after the reconnect (2 s), and not after `late_write_wait` (12 s).
 #[test]
 fn no_call_waits_for_a_write_that_is_already_applied() {
     run_with_short_session(async |env| {
@@ -386,6 +388,8 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         // This only prepares `remove`. `set` itself always waits after a stall: its node does not
         // show which client created it, so the call cannot tell that its own write was applied.
         barrier.set().await.unwrap();
+        // Each call, with the operation whose reply it loses. A call starts only when the loop
+        // awaits it.
         let calls = [
             (OpCode::Delete, kept.remove().boxed_local()),
             (OpCode::Delete, async { barrier.remove().await.map(drop) }.boxed_local()),
@@ -476,6 +480,8 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     }
 }
 
+/// A refused retry does not prove that the first create has failed. A client that assumed so would
+/// skip the cleanup, and the node of the late create would stay until the session ends.
 #[test]
 fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused() {
     for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {

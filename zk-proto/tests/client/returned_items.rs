@@ -95,7 +95,8 @@ fn queue_of(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/q").unwrap()
 }
 
-/// Returns a queue of `items` whose only worker has had the first item twice.
+/// Returns a worker's handle to a queue of `items`. The worker has taken and returned the first
+/// item twice, so its next `take` begins with an offer.
 async fn queue_after_two_nacks(env: &TestEnv, items: usize) -> WorkQueue {
     let queue = queue_of(&env.client);
     assert_eq!(queue.put_all(&vec![&b"job"[..]; items]).await, Ok(Put::Done));
@@ -191,6 +192,8 @@ fn try_take_makes_no_offer_and_take_timeout_offers_for_half_its_limit() {
     });
 }
 
+/// Each take is cancelled after 200 ms. If the next take restarted the 750 ms offer, the worker
+/// would never get the item.
 #[test]
 fn cancelling_a_take_does_not_restart_the_offer() {
     run(async |env| {
@@ -234,8 +237,9 @@ fn without_offers_a_worker_never_waits() {
     }
 }
 
-/// Returns how long two workers need for 100 items, of which every tenth is bad. A good item takes
-/// one of them 20 ms, and the other 500 ms.
+/// Returns how long two workers need for 100 items. Every tenth item is bad: workers return it at
+/// once, and after three claims it becomes a dead letter. A good item takes the fast worker 20 ms,
+/// and the slow worker 500 ms.
 fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
     run(async |env| {
         let producer = queue_of(&env.other_client);

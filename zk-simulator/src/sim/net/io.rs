@@ -149,6 +149,8 @@ impl Clock {
 mod tests {
     use super::*;
 
+    /// Timers convert their deadlines with `simulated_time`. If it rounded down, a timer would fire
+    /// before the clock of its process shows the deadline.
     #[test]
     fn simulated_time_is_the_first_instant_at_which_the_clock_reaches_a_deadline() {
         for rate in [920_000, 999_999, Clock::EXACT, 1_000_001, 1_080_000] {
@@ -156,6 +158,7 @@ mod tests {
             for shows in [12_345, 12_346, 1_000_000_007, 86_400_000_000_000].map(Instant::from_nanos) {
                 let when = clock.simulated_time(shows);
                 assert!(clock.local_time(when) >= shows, "{rate}");
+                // One nanosecond earlier, the clock has not reached the deadline yet.
                 assert!(when == Instant::ORIGIN || clock.local_time(Instant::from_nanos(when.as_nanos() - 1)) < shows);
             }
         }

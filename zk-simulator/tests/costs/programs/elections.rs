@@ -9,7 +9,8 @@ use crate::run::{Fallible, Run, ensure, with_background};
 /// chosen so that the fault hits the middle of the work.
 const MID_WORK_MS: usize = 102;
 
-/// Concurrent clients repeatedly win the election, lead briefly, and leave.
+/// Eight concurrent clients each win the election four times. A leader works for 10 ms, and leaves
+/// the election by dropping its candidate.
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
@@ -92,6 +93,8 @@ pub(super) async fn terms(run: &Run) -> Fallible {
             }
             let term = leadership.term().ok_or("a leader has no term")?;
             ensure(!latch.participants().await?.is_empty(), "the leader is not listed")?;
+            // Ends this term (one period of leadership). The candidate then waits for its next
+            // turn.
             candidate.relinquish(term);
             candidate.lost(term).await;
         }

@@ -34,6 +34,8 @@ async fn consume(queue: &WorkQueue) {
     assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
 }
 
+/// Ten producers wait at a full queue while a consumer takes 20 items. The bytes that the producers
+/// receive per take must stay below one bound, however long the queue is.
 #[tokio::test(start_paused = true)]
 async fn waiting_producers_do_not_list_the_queue_for_each_item() {
     const PRODUCERS: usize = 10;

@@ -11,6 +11,8 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
+//! `pair.watch` only submits a request, whereas `set_watch` also answers it. `take_ops` returns the
+//! operations that the session has sent and the test has not yet taken.
 
 use zk_proto::record::ExistsRequest;
 
@@ -106,6 +108,9 @@ fn before_3_9_a_child_watch_is_restored_after_a_recursive_one_has_replaced_it() 
     assert_unreadable_child_fires_once(&mut pair, Before3_9);
 }
 
+/// Until the child watch is restored, the server may miss changes for it. So each `setWatches` must
+/// ask for the changes since the child watch was set. With the latest zxid, the watch would not
+/// fire for a change in between.
 #[test]
 fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
     let mut pair = connected_to(Before3_9);
@@ -117,6 +122,7 @@ fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
     assert!(pair.session().last_zxid() > child_watch_zxid);
 
     for _ in 0..2 {
+        // Resumes the session on a new connection. The requests below get no reply either.
         pair.reconnect();
 
         let sent = pair.take_requests();
@@ -250,6 +256,8 @@ struct WatchFlags {
     get_children: bool,
 }
 
+/// Asserts which reads keep their watch flag on a path that has a watch of `mode`. The `addWatch`
+/// is already answered for `/a`, and still pending for `/b`.
 fn assert_watch_flags_beside(mode: AddWatchMode, expected: WatchFlags) {
     for release in [Before3_9, Since3_9] {
         let mut pair = connected_to(release);

@@ -16,6 +16,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let mut harness = Harness::new();
     let leader = harness.leader();
     let follower = harness.followers()[0];
+    // `connect_with` returns the connection and the connect response. It advances virtual time only
+    // until that response arrives.
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
     // The session's creation is still in transit to the follower, and keeps its latency. Only new
@@ -28,6 +30,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     assert_eq!(harness.create(new, "/e", CreateMode::Ephemeral), ErrorCode::Ok);
 }
 
+/// The session moves from follower `one` to follower `other`, while its old connection stays open.
+/// `one` still answers reads locally. It closes the connection when the leader refuses a write.
 #[test]
 fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     let mut harness = Harness::new();
@@ -80,6 +84,7 @@ fn an_expired_session_ends_on_all_servers() {
     let (new, _) = harness.resume_session(other, &session);
     let witness = harness.connect(one);
 
+    // The expiry is committed at once. `witness` reads from a follower, which applies it later.
     assert!(harness.ensemble.expire(session.session_id));
     assert_eq!(harness.committed_data("/e"), None);
     assert!(harness.read_data(witness, "/e").is_some(), "not everywhere at once");
@@ -92,6 +97,7 @@ fn an_expired_session_ends_on_all_servers() {
         // Session id 0 means that the server refuses the session.
         assert_eq!(answer.unwrap().session_id, SessionId(0), "server {server}");
     }
+    // `expire` returns `false`, because the session no longer exists.
     assert!(!harness.ensemble.expire(session.session_id));
 }
 

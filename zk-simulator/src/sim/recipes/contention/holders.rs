@@ -115,6 +115,7 @@ impl Worker<Holding> {
             return self.work_while_trying_to_acquire(&lock, &guard, session_timeout).await;
         }
         let monitored = Monitored { guard: guard.clone(), was_lost: Cell::new(false) };
+        // For half of the guards, `check_status` runs after each event until this function returns.
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
         let reaction = self.choose(&[Reaction::DropGuard, Reaction::FinishWork, Reaction::AcquireAgain]);
 
@@ -183,7 +184,7 @@ impl Worker<Holding> {
 
     /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
-        // The run fails if this guard still exists long after faults have ended.
+        // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));
         if let Some(next) = self.checked_call(&[lock.path()], lock.acquire()).await {
             self.count_if(next.session() == lost.session(), "acquired behind its lost guard");

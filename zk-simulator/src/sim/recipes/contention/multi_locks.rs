@@ -34,9 +34,9 @@ workload! {
     counters: [
         "got several",
         "got one alone",
-        "tried in vain",
+        "tried in vain",   // `try_acquire` has found a lock taken
         "not had in time", // `acquire_timeout` has timed out
-        "given up",
+        "given up",        // the call was cancelled
         "stayed in its session",
         "released",
         "dropped",
@@ -73,7 +73,7 @@ impl Worker<MultiLocks> {
     async fn lock_single(&self) {
         let path = self.choose(&LOCKS);
         let lock = Lock::new(&self.client, path).expect("the path is valid");
-        // The run fails if this guard still exists long after faults have ended.
+        // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {path}"));
         // `checked_call` returns `None` on an error. The error also fails the run, unless the
         // client has ended, or an injected quota or ACL at or below `path` explains it.
@@ -111,7 +111,8 @@ impl Worker<MultiLocks> {
         }
     }
 
-    /// Writes under the locks a few times, and then releases them.
+    /// Checks that all guards belong to one session and that none is lost. Then writes their
+    /// fencing tokens a few times, and drops or releases the guards.
     async fn hold(&self, paths: &[&str], guards: MultiLockGuard) {
         self.note(|| format!("holds {:?}", guards.iter().map(|(_, guard)| guard.path()).collect::<Vec<_>>()));
         self.count("got several");

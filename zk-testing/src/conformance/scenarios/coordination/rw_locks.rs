@@ -8,6 +8,8 @@ use crate::conformance::{TestContext, with_timeout};
 
 const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
+/// Waits until the lock has `count` holders and waiters in all. This fixes the order in which
+/// spawned calls join the queue.
 async fn wait_for_contenders(lock: &RwLock, count: usize) {
     while with_timeout(lock.contenders()).await.unwrap().len() != count {}
 }
@@ -59,18 +61,20 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
     let writer = with_timeout(writing).await;
     // A round trip gives a wrongly admitted reader time to finish.
     with_timeout(client.sync("/")).await.unwrap();
-    assert!(reading.iter().all(|reading| !reading.is_finished()));
+    assert!(reading.iter().all(|read_task| !read_task.is_finished()));
 
     let token = writer.fencing_token();
     with_timeout(writer.release()).await.unwrap();
     // The first guard is kept while the second is awaited, so the readers must share the lock.
     let mut both = Vec::new();
-    for reading in reading {
-        both.push(with_timeout(reading).await);
+    for read_task in reading {
+        both.push(with_timeout(read_task).await);
     }
     assert!(both.iter().all(|reader| reader.fencing_token() > token), "both at once");
 }
 
+/// `downgrade` turns a write lock into a read lock. If it released the lock and queued again, the
+/// waiting writer would get the lock in between.
 pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
@@ -98,11 +102,14 @@ pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: Test
         assert!(reader.path().ends_with(&number), "{} has the number {number}", reader.path());
         assert_eq!(reader.fencing_token(), token);
         assert_eq!(one.get_data(reader.path()).await.unwrap().0, "me");
+        // The waiting reader is ahead of the second writer, so it now shares the lock.
         with_timeout(reading).await.release().await.unwrap();
         // A round trip gives a wrongly admitted writer time to finish.
         with_timeout(two.sync("/")).await.unwrap();
         assert!(!writing.is_finished(), "there is a reader ahead of the writer");
+        // The downgraded holder and the second writer are left.
         assert_eq!(lock.contenders().await.unwrap().len(), 2);
+        // A guard's transaction succeeds only while the guard's node exists.
         reader.transaction().set_data(&path, b"still held", None).await.unwrap();
 
         with_timeout(reader.release()).await.unwrap();

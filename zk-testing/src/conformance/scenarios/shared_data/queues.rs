@@ -92,6 +92,8 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     assert_eq!(with_timeout(curator.take()).await.unwrap().into_item().path(), first);
 }
 
+/// While a consumer's session expires, the queue may be recreated and an item's name reused. So a
+/// take must not rely on what it read in the old session.
 pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestContext) {
     // A proxy. `expire` disconnects the client and ends its session; `mend` lets it reconnect.
     let line = context.line();

@@ -64,6 +64,8 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     assert_eq!(client.get_data("/count").await.unwrap().0, "no count");
 }
 
+/// `compare_and_set` takes a *view*, a snapshot of the cached node, and writes only if the node has
+/// not changed since. Comparing the values alone would miss a write of the same value.
 pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let shared = shared_count(&client, "/shared");
@@ -74,6 +76,7 @@ pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: T
     // Any write outdates `view`, even one of the same value.
     client.set_data("/shared", b"\0\0\0\x01").await.unwrap();
     assert_eq!(with_timeout(shared.compare_and_set(&view, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    // Waits until the cache has seen that write, and returns the new view.
     let view = with_timeout(shared.changed(&view)).await.unwrap();
     assert!(with_timeout(shared.compare_and_set(&view, &2)).await.unwrap().applied().is_some());
     wait_for_value(&shared, has_value(2)).await;
@@ -104,6 +107,7 @@ pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContex
     wait_for_value(&shared, has_value("newest".into())).await;
 }
 
+/// Clones share one cache. Dropping the last clone must remove the cache's watch from the server.
 pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext) {
     let client = context.client().await;
     client.create("/dropped", b"x").await.unwrap();

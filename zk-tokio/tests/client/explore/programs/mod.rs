@@ -107,6 +107,8 @@ fn sequential_ids_are_unique_and_increase() {
     });
 }
 
+/// Two clients each add a column to one document, by a read and a versioned write. Each column must
+/// be stored exactly once.
 #[cfg(feature = "json")]
 #[test]
 fn the_metadata_store_loses_no_change() {
@@ -116,6 +118,7 @@ fn the_metadata_store_loses_no_change() {
             loop {
                 let (mut columns, version) = retry_on_fault(|| store.get("orders")).await?.unzip();
                 let columns = columns.get_or_insert_default();
+                // An earlier `put` may have been applied although it returned an error.
                 if columns.iter().any(|known| known == column) {
                     return Ok(());
                 }
@@ -143,6 +146,8 @@ struct Withdrawal {
     token: FencingToken,
 }
 
+/// A withdrawal reads the balance and writes it back. A holder that has lost the lock in between
+/// must fail to write, or it would undo the withdrawal of the next holder.
 #[test]
 fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
     explore(async |cluster: Cluster| -> TestResult {
@@ -333,6 +338,7 @@ fn workers_empty_a_work_queue() {
         }
         let done = work_queue::Done::default();
         let bert = cluster.connect().await?;
+        // Of the two workers, only `bert` gets faults.
         let cleo = cluster.reliable().connect().await?;
 
         tokio::try_join!(work_queue::work("bert", bert, done.clone()), work_queue::work("cleo", cleo, done.clone()))?;
