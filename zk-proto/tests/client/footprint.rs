@@ -28,6 +28,7 @@ fn pinned_after_large_read<T>(data_bytes: usize, read: impl AsyncFnOnce(&Client)
     }))
 }
 
+/// Asserts that the result of `read` keeps at most 1 KiB alive, and thus not the large read buffer.
 #[track_caller]
 fn assert_pins_little<T>(read: impl AsyncFnOnce(&Client) -> T) {
     let pinned = pinned_after_large_read(100, read);
@@ -53,6 +54,7 @@ fn reads_that_share_a_request_do_not_share_memory() {
         // With a declared maximum node size, the client batches reads into `multiRead`.
         let client = client.with_small_nodes(4096);
         let mut reads = Vec::from_iter((0..30).map(|_| client.get_data("/a").send()));
+        // Keep one result from the middle. It must not keep the whole batch's reply alive.
         reads.swap_remove(20).await.unwrap()
     });
 }
@@ -219,6 +221,7 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
         let requests = || env.requests().iter().filter(|request| request.op != OpCode::Sync).count();
         let requests_before = requests();
 
+        // These futures stay alive but are never polled, so they must cause no request.
         let _calls = (guard.release(), lock.acquire(), queue.put(b""), queue.take_timeout(SECOND), number.add(1));
         env.wait_for_retries().await;
 

@@ -15,6 +15,7 @@ async fn create_old_node_with_siblings(env: &TestEnv, siblings: usize) {
     env.other_client.multi().create("/t", b"").create("/t/old", b"").ops(siblings).await.unwrap();
 }
 
+/// Creates `/t/old` and its siblings. Returns a cache of `/t` on `env.client`, and its loaded view.
 async fn synced_children_cache(env: &TestEnv, siblings: usize) -> (ChildrenCache, ChildrenView) {
     create_old_node_with_siblings(env, siblings).await;
     let cache = ChildrenCache::new(&env.client, "/t").unwrap();
@@ -50,6 +51,8 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
             let mut view = cache.synced().await.unwrap();
             env.limit_replies_per_second(50);
 
+            // The successor is two levels down. The first view without `/t/old` must have it, so
+            // waiting only for the read of `/t/zone` would not be enough.
             env.other_client.create("/t/zone/new", b"").parents().await.unwrap();
             env.other_client.delete("/t/old").await.unwrap();
             while view.get("/t/old").is_some() {
@@ -77,6 +80,7 @@ fn an_unreadable_new_node_holds_back_no_removal() {
         env.sleep_ms(100).await;
 
         let view = cache.snapshot();
+        // `/t/old` is gone, and the unreadable `/t/new` is listed as an error, not as a child.
         assert_eq!(view.len(), 0);
         assert_eq!(view.errors().count(), 1);
         assert!(!view.is_stale());

@@ -15,6 +15,7 @@ use crate::prelude::*;
 fn assert_repeated_tries_succeed<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
     run_with_short_session(async |env| {
         for attempt in 0..5 {
+            // The guard is dropped right away, so the next try starts with that deletion pending.
             let took = timed(&env, async { assert!(try_acquire(&env.client).await.is_some(), "{attempt}") }).await;
             assert_eq!(took, Duration::ZERO);
         }
@@ -47,8 +48,9 @@ fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
         // With `node_prefix`, names are not unique, so a later holder's node may get the same path.
         let lock = Lock::new(&env.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
-        // A stalled server keeps the guard's transaction, and may still apply it. So the client
-        // delays the deletion of the lock node, for much longer than a try will wait.
+        // A stalled server keeps the guard's transaction, and may still apply it. A later node with
+        // the same path would pass the transaction's check of the lock node. So the client delays
+        // the deletion of its node, for much longer than a try will wait.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         env.client.connected().await.unwrap();
@@ -143,6 +145,7 @@ fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
 fn a_release_wakes_no_acquire_of_another_lock() {
     run(async |env| {
         let _theirs = Lock::new(&env.other_client, "/busy").unwrap().acquire().await.unwrap();
+        // Count the polls of a task that waits for `/busy`. Each wake-up causes one.
         let polls = Rc::new(std::cell::Cell::new(0));
         let counted = polls.clone();
         let busy = Lock::new(&env.client, "/busy").unwrap();
@@ -196,6 +199,7 @@ fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
     run_with_short_session(async |env| {
         let lock = Lock::new(&env.client, "/l").unwrap();
         let mut cancelled = Box::pin(lock.try_acquire());
+        // Poll only until the server has the node, so that the try never sees the create's reply.
         while env.ephemerals().is_empty() {
             assert!(poll_once(&mut cancelled).await.is_none());
             env.sleep_ms(1).await;
@@ -212,6 +216,7 @@ fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
     run_with_short_session(async |env| {
         let lock = RwLock::new(&env.client, "/l").unwrap();
         drop(lock.write().await.unwrap());
+        // The writer's deletion is still pending. The try must wait for it instead of failing.
         let reader = lock.try_read().await.unwrap().unwrap();
         // Keep the reader's deletion pending. Readers share the lock, so its node blocks no reader.
         env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);

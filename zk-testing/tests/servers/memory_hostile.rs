@@ -63,6 +63,7 @@ impl ClockedServer {
                     self.server.handle_disconnected(ready);
                 }
             }
+            // Stop once the server takes no more bytes. Any rest, such as a partial frame, is lost.
             if input.len() == before || input.is_empty() {
                 return output;
             }
@@ -123,6 +124,7 @@ fn corrupted_requests_close_at_most_their_own_connection() {
                 bytes = framed(&bytes[4..4 + rng.below(bytes.len() - 4)]);
             }
             fixture.input(connection, &bytes);
+            // Run the server's timers too, on whatever state the corrupted requests have left.
             fixture.now = fixture.now + rng.millis(0, 500);
             fixture.server.handle_timeout(fixture.now);
         }

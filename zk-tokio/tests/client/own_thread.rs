@@ -105,6 +105,8 @@ fn a_session_of_6_s_survives_workers_that_are_blocked_for_30_s() {
 #[test]
 fn with_runtime_keeps_the_dedicated_thread() {
     let server = TestServer::start().unwrap();
+    // `with_runtime` replaces how the client opens connections. It must not undo
+    // `dedicated_thread`, in either order of the calls. That thread is named "zookeeper".
     let connector = Connector::new(|host, port| {
         assert_eq!(thread::current().name(), Some("zookeeper"));
         tokio::net::TcpStream::connect((host, port))
@@ -153,6 +155,7 @@ fn connect_reports_the_os_error_without_file_descriptors() {
     }
     let server = TestServer::start().unwrap();
     let runtime = runtime::Runtime::new().unwrap();
+    // Use up all descriptors, so that the dedicated thread's runtime cannot be built.
     let _files: Vec<_> = std::iter::from_fn(|| std::fs::File::open("/dev/null").ok()).collect();
 
     let error = runtime.block_on(builder(&server, SESSION_TIMEOUT).dedicated_thread().connect()).unwrap_err();

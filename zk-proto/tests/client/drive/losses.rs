@@ -133,8 +133,8 @@ fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
     }
 }
 
-/// Closes the client's first and only connection, lets a third of the session timeout pass, and
-/// returns the report.
+/// Closes the client's first and only connection. The client then tries to reconnect for 3 s, a
+/// third of the session timeout, to the listeners that the test has set. Returns `last_loss`.
 fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
     driven.net.socket(0).borrow_mut().is_closed_by_server = true;
     advance_in_steps(driven, TIMEOUT / 3);
@@ -195,7 +195,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let report = driven.client.last_loss().unwrap();
     assert_eq!(report.cause.name(), "handshakes-closed", "{report:#}");
     assert!(!report.is_certain, "{report:#}");
-    // `dials` does not count probes.
+    // The network's `dialled` lists every connection attempt. The client's `dials` omits probes.
     let metrics = driven.client.metrics();
     assert_eq!(driven.net.dialled().len() as u64, metrics.dials + 1, "one probe for the whole outage");
 }

@@ -2,6 +2,9 @@
 //! can find it after a lost reply.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
+//! `with_each_fault` reruns a script with disconnects, session expiries and error replies at its
+//! requests, and requires that no ephemeral node is left. `wait_for_retries` sleeps for 12 s,
+//! longer than any single back-off.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
@@ -28,6 +31,7 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
         let lock = Lock::new(&env.client, "/a").unwrap();
         drop(env.retry_once(async || lock.acquire().await).await);
 
+        // If an injected fault has failed the call, there is no node to keep.
         let Some((path, stat)) = none_if_injected_or_unknown(&env, create_slot(&env.client).await) else { return };
         // Give any background cleanup ample time to delete the node by mistake. Then reconnect,
         // which triggers the check for leftover lock nodes.
@@ -52,6 +56,7 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
     for is_bound in [false, true] {
         run(async |env| {
             let first = env.client.session().unwrap();
+            // The server applies the first create, but its reply is lost and the session expires.
             env.set_fault_filter(|request_index, _| {
                 (request_index == 0).then_some(Fault::Disconnect(Lost::ReplyAndSession))
             });
@@ -232,6 +237,7 @@ fn a_lost_create_reports_lost_if_the_search_for_its_node_fails() {
 
 #[test]
 fn a_default_acl_is_chosen_by_the_path_without_the_prefix() {
+    // The node's real name begins with `_c_<uuid>-`. The rule matches only the requested path.
     let rule = |path: &str| (path == "/a/slot-").then(Acl::read_only);
     run_with(
         |builder| builder.default_acl_by_path(rule),

@@ -72,12 +72,16 @@ pub(crate) enum Fault {
 /// What is lost with a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lost {
+    /// The server never sees the request.
     Request,
+    /// The server applies the request, but the client gets no reply.
     Reply,
     /// The reply is lost, and the client reconnects to a lagging server. That server shows the
     /// write only after the client syncs or writes.
     ReplyThenServerLags,
+    /// As `Request`, and the session expires.
     RequestAndSession,
+    /// As `Reply`, and the session then expires.
     ReplyAndSession,
     /// A stalled server holds back the request and the client's next handshake, until
     /// [`end_stall`](JournaledServer::end_stall). The request is then applied late.
@@ -123,6 +127,7 @@ impl JournaledServer {
         Self { server: Server::new(options, SEED), journal: Vec::new(), restores: 0, stall: None }
     }
 
+    /// Calls `input` on the server, and records the call so that `restore` can replay it.
     pub(crate) fn call_journaled<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
         let output = input(&mut self.server);
         self.journal.push(Box::new(move |server| drop(input(server))));
@@ -164,6 +169,8 @@ impl JournaledServer {
         Accepted { id, restores_before: self.restores }
     }
 
+    /// Passes a handshake to the server. The first one during a stall is kept for `end_stall`
+    /// instead, and its connection gets no answer.
     fn serve_handshake(&mut self, connection: &mut Connection, id: ConnectionId, body: &[u8], now: Instant) {
         match &mut self.stall {
             Some(stall) if stall.handshake.is_none() => {
@@ -265,6 +272,7 @@ impl JournaledServer {
         Backup(self.journal.len())
     }
 
+    /// Rebuilds the server's state at `backup`, and restarts the server without any connection.
     pub(crate) fn restore(&mut self, backup: Backup, now: Instant) {
         self.server = Server::new(self.server.options().clone(), SEED);
         self.restores += 1;

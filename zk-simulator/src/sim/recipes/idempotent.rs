@@ -61,7 +61,7 @@ impl Worker<IdempotentWrites> {
     async fn write_until_error(&self, path: &str) {
         // `None` while the node does not exist.
         let mut stat: Option<Stat> = None;
-        // `is_active` holds until the faults or the client have ended.
+        // `is_active` holds until the simulator stops injecting faults, or the client ends.
         while self.is_active() {
             let step = match (stat, self.below(3)) {
                 (None, _) => Step::Create,
@@ -71,6 +71,8 @@ impl Worker<IdempotentWrites> {
             };
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
             stat = written;
+            // No other task writes this node. So a change during the pause can only be a lost
+            // attempt that was applied after its call had returned.
             let zxid_at_return = self.last_committed();
             if let Err(ClientEnded) = self.sleep_up_to_ms(300).await {
                 return;
@@ -149,6 +151,7 @@ impl Worker<IdempotentWrites> {
         self.require(is_valid, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
     }
 
+    /// Fails the run if the ensemble has committed a change of `path` after `since`.
     fn check_unchanged(&self, path: &str, since: Zxid) {
         let change = self.oracle(|oracle| oracle.changes_since(since).iter().find(|it| &*it.path == path).cloned());
         self.require(change.is_none(), || format!("no call accounts for {change:?}"));

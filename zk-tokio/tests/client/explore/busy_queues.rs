@@ -242,7 +242,8 @@ async fn a_hundred_sessions_are_no_slower_than_twenty() {
     }
 }
 
-/// Fills a queue with 20 items, and returns two workers for it, each with its own session.
+/// Fills a queue with the items 0 to 19, and returns two workers, each with its own session. The
+/// first worker has already taken and acknowledged `consumed_by_first` items.
 async fn two_workers(cluster: &Cluster, consumed_by_first: usize) -> (WorkQueue, WorkQueue) {
     let [ours, theirs] = [cluster.connect().await, cluster.connect().await].map(|client| work_queue(&client.unwrap()));
     let consumer = Consumer::Work(ours.clone());
@@ -260,6 +261,7 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     let (ours, theirs) = two_workers(&cluster, 3).await;
     cluster.delay_replies(ROUND_TRIP);
     // A lower number is more urgent.
+    // Only replies and events are delayed, so the server applies the put at once.
     let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
     sleep(ROUND_TRIP / 2).await;
     // 20 items, minus 3 consumed, plus the urgent one. Its watch event is still in flight.

@@ -111,6 +111,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
     _ = (states.next().await, states.next().await);
     // Returns once the client has reconnected.
     waiter.client.sync("/").resend().await.unwrap();
+    // Rule out the age of the earlier read, so that only the reconnect can cause another one.
     assert!(began.elapsed() < ROUND_TRIP * 15, "the read must still be recent");
 
     drop(guard);
@@ -139,14 +140,16 @@ async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
-    // Without the deletion event, the waiter must notice by reading its node again, once its
-    // earlier read is too old to trust.
+    // The queue is: the holder, `evicted`, `behind`. `evicted` has prepared for the hand-over, but
+    // loses its node just before the release. If it still took the lock, both waiters would hold
+    // it. If an ACL hides the deletion event, `evicted` must notice by reading its node again.
     for acl_hides_deletion in [false, true] {
         let (cluster, client, guard) = held_lock().await;
         let evicted = Waiter::join(&cluster).await;
         let behind = Waiter::join(&cluster).await;
         if acl_hides_deletion {
             deny_reads(&client, &evicted.node).await;
+            // Make the earlier read of `evicted` too old to trust.
             sleep(ROUND_TRIP * 20).await;
         }
 
@@ -172,6 +175,8 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
         let last = Waiter::join(&cluster).await;
 
         for index in order {
+            // Cancelling `acquire` deletes the waiter's node. `last` must not mistake that for a
+            // hand-over: `guard` still holds the lock.
             ahead[index].acquiring.abort();
             sleep(ROUND_TRIP * 5).await;
             assert!(!last.acquiring.is_finished(), "two hold the lock: {order:?}");

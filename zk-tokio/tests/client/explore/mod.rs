@@ -37,6 +37,7 @@ enum Version {
     Corrected,
 }
 
+/// Returns an explorer that injects only `fault`. It also makes a run without any fault.
 fn explorer_with_only(fault: Fault) -> Explorer {
     use Fault::{Crashed, Cut, Expired, Isolated, Lagging, LateCommit, Leftover, Lost, Paused, Slow, Throttled};
     let all = [Cut, Lost, Expired, Paused, Throttled, Isolated, Slow, LateCommit, Lagging, Leftover, Crashed];
@@ -54,6 +55,7 @@ fn assert_fault_finds_bug<F: Future<Output = TestResult>>(
     let failure = explorer_with_only(fault).try_run(buggy).expect_err(message);
     // "none" is the name of the run without a fault.
     assert!(failure.name() != "none" && failure.to_string().contains(message), "{failure}");
+    // Repeat just the failed run, selected by its name.
     let again = Explorer::new().only(failure.name()).try_run(buggy);
     assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
 
@@ -83,6 +85,8 @@ fn is_caused_by_fault(error: &zk_tokio::Error) -> bool {
         || error.code() == Some(ErrorCode::ThrottledOp)
 }
 
+/// Retries `call` until it succeeds, or fails for a reason other than a fault. A write whose reply
+/// was lost may thus be applied twice.
 async fn retry_on_fault<T, F>(mut call: impl FnMut() -> F) -> Result<T, zk_tokio::Error>
 where
     F: IntoFuture<Output = Result<T, zk_tokio::Error>>,

@@ -97,6 +97,8 @@ fn heartbeats_continue_while_a_reply_is_discarded() {
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
     let pings = pair.take_ops();
     assert!(!pings.is_empty() && pings.iter().all(|op| *op == OpCode::Ping), "{pings:?}");
+    // The server can answer the pings only now, after the large frame. The session must accept
+    // these replies without a disconnect.
     pings.iter().for_each(|_| pair.answer_ping());
     pair.assert_no_events();
 }
@@ -130,6 +132,7 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
         let mut head = reply(sent.xid, ZXID, ErrorCode::Ok, &[0; 4]).to_vec();
         // Overwrites the length field, to announce a large frame without building it.
         head[..4].copy_from_slice(&frame_bytes.to_be_bytes());
+        // The header fails the read with `ReplyTooLarge`. Discard that event.
         pair.deliver(&head);
         pair.take_events();
 
@@ -212,6 +215,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
     pair.answer(&removal, &[]);
+    // An event for the removed watch must not reach the application.
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/large", OLD_ZXID));
     pair.assert_no_events();
 }
@@ -254,6 +258,8 @@ fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
 fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
     let mut pair = Pair::connected_with(config_with(|config| {
         config.limits.receive_frame_bytes = 100;
+        // Replies and watch events share this queue. The watch event below fills it just before the
+        // oversized reply, whose error must wait for room instead of being dropped.
         config.limits.events = 1;
     }));
     pair.watch(&AddWatch { path: "/w", mode: AddWatchMode::Persistent }, 'w', "w");

@@ -18,7 +18,10 @@ const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 30;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them. "seen"
+// counts views, and "as expected" refers to `compare_and_set`. "seeded" is `set_if_missing`,
+// "spoilt" is a write of invalid data, and "dropped" is a cancelled write. "newest at rest" means
+// that a view has caught up after the last fault.
 workload! {
     /// Shared values.
     pub struct Values;
@@ -55,8 +58,9 @@ impl Script for Values {
 impl Worker<Values> {
     /// Subscribes to a value, checks some views, and starts over.
     async fn watch(self, path: &str) {
-        // Must eventually hold once faults have ended. `set_by` is the zxid of the write that the
-        // view shows, or `None` if the node is absent.
+        // The simulator injects faults only in the first part of a run. After that, the view must
+        // catch up with the committed node. `set_by` is the zxid of the write that the view shows,
+        // or `None` if the node is absent.
         let is_newest = |view: &SharedView<u64>, oracle: &Oracle| {
             let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
             view.set_by() == committed_mzxid && !view.is_stale()
@@ -85,7 +89,7 @@ impl Worker<Values> {
     fn check_value_view(&self, path: &str, previous: &SharedView<u64>, view: &SharedView<u64>) {
         self.count_if(view.is_stale(), "seen stale");
         if let Some(existing_node) = Seen::of_value(view) {
-            // Compares it with the data committed at `set_by`, which must not decrease.
+            // The view must match the data committed at its `set_by` zxid, which must not decrease.
             self.check_viewed_value(path, Seen::of_value(previous), existing_node);
         } else {
             self.count("seen absent");

@@ -91,6 +91,7 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
         }
 
         for number in 0..4 {
+            // Each release must admit the oldest waiter, and no other.
             with_timeout(leases.remove(0).release()).await.unwrap();
             leases.push(with_timeout(waiting.remove(0)).await);
             wait_for_waiters(&queue, 3 - number).await;
@@ -100,6 +101,8 @@ pub async fn leases_are_granted_in_order_of_arrival(context: TestContext) {
     }
 }
 
+/// A call for several leases must keep none of them if it gives up. If it waits, it must return
+/// only once all are free, and later calls for fewer leases must not starve it.
 pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
@@ -114,6 +117,7 @@ pub async fn several_leases_are_acquired_together_or_not_at_all(context: TestCon
         assert!(with_timeout(mine.acquire_many(0)).await.unwrap().is_empty());
         let mut leases = with_timeout(mine.acquire_many(2)).await.unwrap();
 
+        // Only one lease is free. Both calls for two give up, and must leave no node.
         assert!(with_timeout(others.try_acquire_many(2)).await.unwrap().is_none());
         assert!(with_timeout(others.acquire_many_timeout(2, Duration::from_millis(20))).await.unwrap().is_none());
         wait_for_leases(&mine, 2).await;
@@ -148,6 +152,7 @@ pub async fn writes_of_a_holder_are_refused_when_its_lease_was_deleted(context: 
 
     two.delete(lease.path()).await.unwrap();
 
+    // `transaction` adds a check of the lease's node. `NoNode` is about that node, not `/guarded`.
     assert_eq!(error_code(lease.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);
     assert_eq!(with_timeout(lease.lost()).await, Loss::Removed);
     other.transaction().set_data("/guarded", b"still mine", None).await.unwrap();
@@ -269,6 +274,7 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
 
 /// Sends reads through `load_client` until the server has refused ten deletions of `client`.
 async fn overload_until_deletions_are_throttled(load_client: &Client, client: &Client) {
+    // The metric counts deletions that failed with any error. Here, throttling causes the errors.
     let refused_deletions = || {
         let operations = client.metrics().operations;
         operations.iter().find(|operation| operation.op == OpCode::Delete).map_or(0, |deletions| deletions.errors)

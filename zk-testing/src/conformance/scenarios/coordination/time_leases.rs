@@ -33,6 +33,7 @@ impl Clock {
         at_hour(self.0.load(Ordering::Relaxed))
     }
 
+    /// Returns a handle with which `holder` competes for `/leases/job`, using this clock.
     fn lease(&self, client: &Client, holder: &str) -> TimeLease {
         let clock = self.clone();
         TimeLease::new(client, "/leases/job", holder, move || clock.now()).unwrap()
@@ -62,7 +63,7 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     clock.advance_hours(1);
     assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), held_by_until("us", 2));
 
-    // The lease is free at this moment, and not before.
+    // Hour 2 is the exact expiry time, at which the lease already counts as free.
     clock.advance_hours(1);
     assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), obtained_until(3));
     assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), held_by_until("them", 3));
@@ -125,9 +126,12 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
     assert_eq!(with_timeout(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
     clock.advance_hours(1);
+    // Both leases have expired, and `c` gets the lower index.
     assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
 }
 
+/// In each run, a proxy drops the reply to another write of `client`. Both calls must still report
+/// success: `give_up` must not conclude from its own applied write that it never had the lease.
 pub async fn whichever_reply_is_lost_a_lease_is_obtained(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at_hour(0)).unwrap();

@@ -84,6 +84,7 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     assert!(failed.is_certainly_not_applied());
     assert_eq!(error_code::<()>(Err(failed)), ErrorCode::NoNode);
     // The low-level `request` returns a failed multi as an inner `Err`.
+    // This check fails because the node's version is still 0.
     let as_request = Multi { ops: vec![Op::Check { path: "/node", version: 7.into() }] };
     assert_eq!(client.request(as_request).await.unwrap().unwrap_err().error, ErrorCode::BadVersion);
 }
@@ -126,5 +127,6 @@ pub async fn the_events_of_a_multi_come_in_its_order_and_before_its_reply(contex
     // `events_so_far` does not wait, so these events must have arrived before the reply.
     let expected = [(NodeCreated, "/a"), (NodeDataChanged, "/a"), (NodeCreated, "/b"), (NodeDeleted, "/a")];
     assert_eq!(events_so_far(&mut tree), expected.map(|(kind, path)| (kind, path.to_string())));
+    // The child list changed three times, but the watch of `get_children` fires only once.
     assert_eq!(events_so_far(&mut root), [(NodeChildrenChanged, "/".to_string())]);
 }

@@ -25,6 +25,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         assert_eq!(pair.take_events(), ["Suspended(Left)"], "the request is still pending");
         pair.connect(&Handshake::default());
 
+        // On the new connection, the session resends the same body with the older opcode.
         let again = pair.take_request();
         assert_eq!((again.op, again.body.clone()), (OpCode::Create, sent.body));
         pair.answer(&again, &create_reply("/job-0000000007"));
@@ -52,6 +53,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
 fn a_plain_create_with_large_data_replaces_create2_too() {
     // A frame can consist of several chunks. Rewriting its opcode must keep all of them.
     let data = vec![7; 100_000];
+    // This session has already had a `create2` refused, so it sends `create` at once.
     let mut pair = on_server_before_3_5();
 
     pair.submit(&Create2::new("/large", &data[..]), 'a');
@@ -66,6 +68,8 @@ fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_cl
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.with_session(Session::close);
     pair.run_timers();
+    // So far, the session has sent only the `create2`. The refusal causes a disconnect. Although
+    // the session is closing, it must reconnect and resend the create before `closeSession`.
     pair.refuse_next_as_unimplemented();
     pair.connect(&Handshake::default());
 
@@ -82,6 +86,7 @@ fn a_refused_create_that_awaits_its_resend_times_out_as_not_sent() {
     pair.submit_with(&Create2::new("/a", b""), 'a', with_timeout(Duration::from_secs(1))).unwrap();
     pair.refuse_next_as_unimplemented();
 
+    // The test grants no new connection, so the request times out in the send queue.
     pair.advance(Duration::from_secs(2));
 
     // The server has refused the `create2` without applying it, so it counts as not sent.
@@ -95,6 +100,7 @@ fn a_refused_create_that_awaits_its_resend_times_out_as_not_sent() {
 fn a_create2_that_is_lost_without_a_refusal_is_not_resent() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
+    // `flush` sends the request, and `reconnect` breaks the connection before any reply.
     pair.flush();
     // Without an `Unimplemented` reply, the create may have been applied, and must not be resent.
     pair.reconnect();
