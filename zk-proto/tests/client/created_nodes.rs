@@ -1,6 +1,8 @@
 //! The nodes that calls and recipes create: their access control lists, and which are containers.
 //!
-//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`TestEnv`]: clients and an in-memory server, in virtual time. `acls_by_path`
+//! reads the server's tree directly. It returns all nodes but `/` and those of `/zookeeper`, so
+//! `assert_acls` also fails on an unexpected node.
 
 use zk_proto::{
     recipes::discovery::{Discovery, ServiceInstance},
@@ -194,6 +196,8 @@ fn default_acl_by_path_gets_the_path_with_its_chroot() {
             let client = env.client.chroot("/services/app").unwrap();
             ensure_path(&client, "/", None).await.unwrap();
             client.create("/", b"").sequential().await.unwrap();
+            // `choose` sees the second path as `/services/app/services`, so the arm for `/services`
+            // must not match.
             client.multi().create("/own", b"").create("/services", b"").await.unwrap();
 
             assert_acls(
@@ -234,6 +238,8 @@ fn an_open_node_does_not_open_its_parents() {
     });
 }
 
+/// The recipe creates all four nodes. Its own ACL (mark 1) must not reach the chroot, which gets
+/// the client's default (mark 0), or `/app/shared`, for which `choose` has a rule (mark 2).
 #[test]
 fn a_recipe_acl_applies_to_parents_except_the_chroot_and_paths_with_a_rule() {
     let choose = |path: &str| (path == "/app/shared").then(|| marked_acl(2));

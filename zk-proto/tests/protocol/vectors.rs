@@ -225,6 +225,9 @@ fn other_files_than_vectors_are_ignored() {
     }
 }
 
+/// A string on the wire can hold any bytes, but a vector describes it as a JSON string. The checker
+/// must accept every JSON notation of the right text. For invalid UTF-8, it must accept the
+/// different texts that decoders produce. `reads_as(hex, json)` returns whether it accepts a pair.
 #[test]
 fn strings_may_be_of_any_bytes_and_in_any_notation() {
     assert!(reads_as("2f", r#""\/""#));

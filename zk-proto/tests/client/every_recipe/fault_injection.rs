@@ -105,6 +105,8 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
         }
         run(vec![(position, LATE_WRITE)]);
 
+        // A lost reply changes which requests follow. So record them in a run with only that fault,
+        // and then plan a refusal of each of the first few as a second fault.
         let lost_reply = (position, LOST_REPLY);
         let requests_with_loss = run(vec![lost_reply]);
         let after_loss = requests_with_loss.iter().enumerate().skip(position + 1);
@@ -116,7 +118,8 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
     }
 }
 
-/// Runs the script once, and returns its requests.
+/// Runs the script once in a new `TestEnv`, with the faults of `plan`, and checks that it leaves no
+/// ephemeral node. Returns the requests of the run; a position in a plan is an index into them.
 fn run_plan<F: Future<Output = ()>>(
     recheck_interval: Option<Duration>,
     script: &impl Fn(TestEnv) -> F,

@@ -8,6 +8,9 @@
 //! server. The session timeout is 30 s unless a test sets another. `Handshake::default()` grants
 //! the session id `0x5E55`.
 //!
+//! A submitted request stays queued until `flush`, `take_requests` or a similar call collects the
+//! session's output. `wants` tells the driver which link to keep open, if any.
+//!
 //! After an expiry, `renew` starts a new session. `detach` stops without closing the session on the
 //! server, and returns a *ticket*: the credentials to resume it. Locally, a detached session still
 //! ends as `Closed`.
@@ -110,6 +113,8 @@ fn a_live_or_detached_session_is_not_renewed() {
     assert!(!pair.with_session(|session| session.renew()), "after it was closed");
 }
 
+/// If each new session expires at once, the delay before the next dial must grow. Resetting the
+/// back-off at each successful handshake would flood the ensemble with new sessions.
 #[test]
 fn sessions_that_keep_expiring_are_renewed_with_back_off() {
     let mut pair = Pair::connected_with(config_with(|config| config.backoff.max = 5 * SECOND));
@@ -117,6 +122,7 @@ fn sessions_that_keep_expiring_are_renewed_with_back_off() {
     for _ in 0..5 {
         pair.expire();
         assert!(pair.with_session(|session| session.renew()));
+        // `wait_for_dial` advances the clock until the session asks for a connection.
         let before = pair.now;
         pair.wait_for_dial();
         pauses.push(pair.now.saturating_since(before));
@@ -131,6 +137,7 @@ fn sessions_that_keep_expiring_are_renewed_with_back_off() {
 fn a_pinned_request_is_never_sent_in_another_session() {
     let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
+    // The current session is 0x5E55. A request that is pinned to any other is refused at once.
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('x', SubmitErrorKind::SessionChanged));
     pair.disconnect();
@@ -238,6 +245,11 @@ fn closing_before_the_handshake_ends_the_session_at_once() {
     }
 }
 
+/// Once the connect request is sent, the server may have created the session. So `close` must
+/// finish the handshake and send `closeSession`, or the session would stay until it expires.
+///
+/// The credentials extend the handshake past the connect response, until the auth reply. So in both
+/// cases, `close` is called during the handshake.
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
     for closes_after_response in [false, true] {

@@ -107,6 +107,8 @@ mod tests {
         Instant::ORIGIN + Duration::from_millis(ms)
     }
 
+    /// Returns a tracker in which `SESSION` has connected at 10 s, with a timeout of 5 s. So a
+    /// silence counts as long above 3.25 s.
     fn connected() -> Heartbeats {
         let mut heartbeats = Heartbeats::default();
         heartbeats.connected(SESSION, Duration::from_secs(5), at(10_000));
@@ -131,12 +133,16 @@ mod tests {
         assert!(!heartbeats.may_be_unreported(SESSION, at(15_300)));
     }
 
+    /// A heartbeat is lost if the server that got it is already cut off, or is cut off within
+    /// `REPORT_DELAY`. Counting other heartbeats as lost would hide expiries that the client
+    /// caused.
     #[test]
     fn a_server_that_loses_the_leader_loses_the_latest_heartbeats() {
         let mut heartbeats = connected();
         heartbeats.record_heartbeat(SESSION, 1, at(11_000));
         heartbeats.record_server_cut_off(0, at(11_100));
         assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "another server lost the leader");
+        // Server 1 got the heartbeat 1.5 s ago, which is longer than `REPORT_DELAY`.
         heartbeats.record_server_cut_off(1, at(12_500));
         assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "the heartbeat was already reported");
 

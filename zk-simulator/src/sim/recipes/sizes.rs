@@ -218,6 +218,7 @@ impl Worker<Nodes> {
         let mut writes = Vec::new();
         for number in 0..self.process.between(1, 30) {
             let data = format!("{node}: {step}, {number}");
+            // `/missing` never exists, so a write to it fails the `multi` that contains it.
             let path = if self.once_in(5) { "/missing" } else { &node };
             // `None` accepts any version.
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
@@ -296,7 +297,9 @@ impl Worker<Nodes> {
         }
     }
 
-    /// Reads nodes, writes some of them and reads those again, all without waiting for a reply.
+    /// Reads all nodes, writes some of them and reads those again, all without waiting for a reply.
+    /// Batching or resending must not move a read across a write: the earlier read of a node must
+    /// not show the write, and the later read must show it or a newer one.
     async fn read_and_write(&self) {
         let first = self.below(self.shared.sizes.len());
         let count = self.between(1, 6);

@@ -10,6 +10,10 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server. In `take_events`,
 //! `a: Ok` means that the request tagged `a` has succeeded. The session timeout is 30 s.
+//!
+//! Requests stay queued until `flush`, `take_requests` or a similar call collects the session's
+//! output. There is only one server, so `reconnect` always returns to it. After `Pair::connected`,
+//! the session does not know yet whether that server supports `multiRead`.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -373,6 +377,8 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"]);
 }
 
+/// The first bundle causes a disconnect if the server lacks `multiRead`. A write in flight would
+/// then fail with `Lost`, so the bundle waits for the reply to that write.
 #[test]
 fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
     let mut pair = Pair::connected();
@@ -392,6 +398,9 @@ fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
     assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"], "later ones wait for nothing");
 }
 
+/// A server without `multiRead` answers it with `Unimplemented`, and closes the connection. The
+/// session must hold back the write until then, so that it is not lost. It must also remember the
+/// refusal, or each new connection would end the same way.
 #[test]
 fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     let mut pair = Pair::connected();
@@ -473,6 +482,8 @@ fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
     assert_eq!(pair.take_events().len(), 4, "a single read's error is final");
 }
 
+/// Both of these replies normally make the session resend the reads of a bundle singly. Here, a
+/// later write is already in flight, so resending would break the order of requests.
 #[test]
 fn reads_are_never_resent_after_a_later_request() {
     for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, reply_body(&[]))] {

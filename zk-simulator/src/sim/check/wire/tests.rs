@@ -1,7 +1,9 @@
 //! Tests that [`WireChecker`] detects protocol violations by clients and servers.
 //!
-//! It sees the bytes that a client writes and reads, and compares them with the committed history.
-//! The history is empty unless a test sets one.
+//! The checker sees the bytes that a client writes and reads, and compares them with the committed
+//! history (`Oracle`). Unless a test sets a history, only `/` exists, with an all-zero `Stat`, and
+//! it never changes. A read only has to show the node as of the reply's zxid; no transaction needs
+//! to have that zxid. So a read of `/` agrees with this history at any zxid that a test picks.
 
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::sim::{oracle::Oracle, report::Violation};
 
 const CLIENT_PROCESS: u32 = 1;
 const NO_SESSION: SessionId = SessionId(0);
+/// The id of the session to which `Oracle::with_history` attributes every transaction.
 const SESSION: SessionId = SessionId(7);
 
 /// A [`WireChecker`] that observes the successive connections of one client.
@@ -71,8 +74,13 @@ impl Harness {
         harness
     }
 
-    /// Reconnects after a second. Without that wait, the checker would assume that the client was
-    /// still restoring watches, and would accept `setWatches` with an old zxid.
+    /// Advances the clock, and resumes the session on a new connection. Any delay above zero would
+    /// do.
+    ///
+    /// If the old connection was busy, the checker assumes that the client was still restoring
+    /// watches, and allows the old zxid in the next `setWatches`. A connection is busy if a request
+    /// is unanswered, but also at the very instant of a read, to which the client may yet react.
+    /// The delay rules out the second case.
     fn reconnect_later(&mut self, seen: i64) {
         self.now = self.now + Duration::from_secs(1);
         self.send_connect_request(SESSION, seen).unwrap();
@@ -111,6 +119,8 @@ fn violation_text(found: Result<(), Violation>) -> String {
     found.map_or_else(|violation| violation.what, |()| "nothing".to_owned())
 }
 
+/// With a lower zxid, a lagging server could accept the client and show it an older state. With a
+/// higher one, a server that is up to date could refuse it.
 #[test]
 fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
     for (seen, is_valid) in [(4, false), (5, true), (6, false)] {
@@ -133,15 +143,19 @@ fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
     let mut harness = Harness::connected();
     harness.get(1).unwrap();
     harness.get(2).unwrap();
+    // Replies must follow the order of the requests, but xid 1 is still unanswered.
     assert!(violation_text(harness.reply(2, Zxid(1))).contains("out of order"));
 
     let mut harness = Harness::connected();
     harness.get(1).unwrap();
     harness.get(2).unwrap();
     harness.reply(1, Zxid(5)).unwrap();
+    // The zxids in a session's replies must not decrease. The message means: got 4 after 5.
     assert!(violation_text(harness.reply(2, Zxid(4))).contains("is told 0x4 behind 0x5"));
 }
 
+/// `setWatches` asks for the changes after its zxid. This client has seen only zxid 0, so asking
+/// from 9 would lose the events up to 9.
 #[test]
 fn restoring_watches_from_a_zxid_that_the_client_has_not_seen_is_a_violation() {
     let mut harness = Harness::connected();
@@ -210,10 +224,14 @@ fn replies_must_agree_with_the_committed_history() {
     assert!(violation_text(harness.reply(1, Zxid(2))).contains("getData / shows"), "it has a child by now");
 }
 
+/// The zxid of a successful write must name a transaction in which the same session wrote the same
+/// path. That catches a server which confirms a write that it never committed.
+///
+/// The checker does not compare the kind of write. So the valid case can use the create of `/a` as
+/// the transaction of a delete, although no real server would answer that way.
 #[test]
 fn the_reply_to_a_write_must_name_its_transaction() {
-    // The reply's zxid must belong to a write of `/a`, of any kind. Zxid 2 creates `/a`, so it
-    // passes even for a delete. There is no zxid 3.
+    // In the history below, zxid 1 creates `/b`, zxid 2 creates `/a`, and there is no zxid 3.
     for (zxid, is_valid) in [(2, true), (3, false)] {
         let mut harness = Harness::connected();
         harness.checker.oracle = Oracle::with_history("+/b +/a");
@@ -224,6 +242,8 @@ fn the_reply_to_a_write_must_name_its_transaction() {
     }
 }
 
+/// A client must close a connection on which it reads nothing for too long, unless its process was
+/// paused and could not act. Here, the last read is the connect response at time 0.
 #[test]
 fn staying_with_a_silent_server_is_a_violation() {
     let harness = Harness::connected();

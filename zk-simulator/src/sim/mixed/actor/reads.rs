@@ -153,6 +153,8 @@ impl Actor {
     async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
         let call = self.client.exists(path).watch();
         if let Some((stat, watcher)) = self.call_in_random_mode(&format!("watch {path}"), call).await {
+            // A missing node has no zxid of its own, so the last zxid that the client has seen
+            // dates its absence.
             let known = match &stat {
                 Some(stat) => KnownState::Data(stat.mzxid),
                 None => KnownState::Missing(self.client.last_zxid()),

@@ -73,6 +73,8 @@ impl Actor {
         }
     }
 
+    /// Deletes `path`, sometimes with a guessed version, which may cause `BadVersion`. A delete
+    /// carries no value, so the ledger does not record it.
     pub(super) async fn delete(&self, path: &str) {
         let version = self.process.rng(|rng| if rng.once_in(3) { Version::from(1) } else { Version::Any });
         let call = self.client.delete(path).version(version);

@@ -161,7 +161,8 @@ enum Call<'a> {
 }
 
 impl Worker<Caches> {
-    /// Starts a cache, makes some random calls on it, drops it, and starts over.
+    /// Starts a cache, makes some random calls on it, drops it, and starts over. The cache that
+    /// exists when faults end is kept, so that `check_at_rest` can compare it with the final tree.
     async fn use_caches(self) {
         while !self.has_client_ended() {
             let (cache, mut replay) =
@@ -278,10 +279,12 @@ impl Worker<Caches> {
     /// Waits for one event, and cancels the wait after `max_polls`. Breaks if the stream has ended.
     async fn take_event(&self, events: &mut CacheEvents, replay: &mut Replay, max_polls: usize) -> ControlFlow<()> {
         let next_event = cancel_after_polls(events.next(), max_polls);
-        let Some(unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else {
+        // Three things can come instead of an event, each with its own `None`. In order: the faults
+        // have ended, the wait was cancelled, or the stream has ended.
+        let Some(wait_outcome) = until_phase(self, Phase::Settling, next_event).await else {
             return ControlFlow::Continue(());
         };
-        let Some(next) = unless_cancelled else {
+        let Some(next) = wait_outcome else {
             // Only the wait was given up. A later call must still get the event.
             self.count("events given up");
             return ControlFlow::Continue(());

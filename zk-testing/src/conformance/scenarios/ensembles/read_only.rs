@@ -151,6 +151,8 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     assert_eq!(error_code(reader.delete("/node").await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.sync("/").await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.multi().check("/node", None).await), ErrorCode::NotReadOnly);
+    // `writer` does not allow read-only servers, so it is still disconnected. Its write stays
+    // queued until `set_read_only(None)` makes the server writable again.
     let queued = writer.set_data("/node", b"queued").send();
     let mut states = reader.states();
     server.set_read_only(None);

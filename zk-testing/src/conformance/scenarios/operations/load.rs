@@ -209,6 +209,8 @@ pub async fn a_reply_above_the_limit_fails_its_request_alone(context: TestContex
     assert_only_large_replies_fail(&client).await;
 }
 
+/// A queue cannot take an entry if its child list exceeds the reply limit. It must return that
+/// error. If it retried or waited as on an empty queue, `with_timeout` would fail the scenario.
 pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     let servers = context.servers();
     let client = with_timeout(context.builder(&servers).limits(small_reply_limits()).connect()).await.unwrap();
