@@ -9,6 +9,8 @@
 
 use crate::prelude::*;
 
+/// `/t/b` changes before every read, so it always has an event pending. The stream must still reach
+/// `Synced`, and later report the single changes of `/t/a` and `/t/c`.
 #[test]
 fn a_busy_node_does_not_starve_the_events_of_others() {
     let set = vec![Op::set_data("/t/b", b"", None)];
@@ -63,6 +65,8 @@ fn an_event_has_data_that_was_set_during_its_pass() {
     });
 }
 
+/// A stream that is never read must not accumulate deleted nodes, or its memory would grow without
+/// limit. All streams of a cache share the same `Arc`s, so the reference counts reveal a leak.
 #[test]
 fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
     run(async |env| {
@@ -111,9 +115,11 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         let mut events = cache.events();
         events.next().await; // begins the first pass, with `Added` for `/t`
 
-        // There is no `Stale` event either: a stream counts as stale until its first `Synced`.
+        // Only `Synced` is left of the pass, but the cache is disconnected: `None` means that no
+        // event is ready. No `Stale` comes, as a stream is stale until its first `Synced`.
         assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 
+        // Once `while_disconnected` has returned, the client can reconnect.
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
     });
 }

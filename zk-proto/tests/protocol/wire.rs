@@ -16,6 +16,8 @@ use zk_proto::{
 use crate::samples::{Sample, encode, frames, samples};
 use crate::size::sized;
 
+/// Replaces one field at a time with extreme values, and checks that encoding and decoding returns
+/// the same record. Skips only numbers that are too large for a 32-bit field.
 #[test]
 fn every_record_survives_any_value_in_any_field() {
     let mut tried = 0;
@@ -35,6 +37,8 @@ fn every_record_survives_any_value_in_any_field() {
     assert!(tried > 10_000, "{tried} values");
 }
 
+/// A multi ends with a header whose `done` flag is set. Without that marker, or with two, encoding
+/// must fail and write nothing.
 #[test]
 fn a_multi_needs_exactly_one_end_marker() {
     let entry = |done| {
@@ -90,6 +94,8 @@ fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
     }
 }
 
+/// Writes a huge or negative number at every offset, and so hits every length field. A decoder that
+/// allocated by the claimed length would exceed the limit in `assert_decodes_safely`.
 #[test]
 fn no_length_anywhere_allocates_what_it_claims() {
     for sample in samples() {
@@ -122,6 +128,8 @@ fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
     }
 }
 
+/// Item counts that fit the frame pass the check of the previous test. Memory must then stay
+/// proportional to the frame size, whether or not decoding succeeds.
 #[test]
 fn a_count_that_the_frame_could_hold_costs_no_more_than_a_multiple_of_it() {
     const LEN: usize = 1 << 20;

@@ -171,7 +171,9 @@ fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     assert!(matches!(driven.client.state(), State::Connected { read_only: false, .. }));
 }
 
-/// A server is *behind* if it has lost transactions that the client has already seen.
+/// A server is *behind* if it has lost transactions that the client has already seen. The client
+/// may give up its session only if every address is behind. Judging the whole name by one address
+/// would discard a session that another server could resume.
 #[test]
 fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
@@ -194,6 +196,8 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     }
 }
 
+/// A DNS lookup must outlive the connection attempt that started it. If each attempt restarted the
+/// lookup and timed out first, the client would never connect.
 #[test]
 fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
     // A lookup takes 5 s or more if the first name server is down.

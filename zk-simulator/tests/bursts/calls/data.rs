@@ -10,7 +10,10 @@
 //! * `NodePerCall`: the traffic is linear, but each call holds an ephemeral node.
 //!
 //! A burst's closure gets the result of the `setup` before it, and a string that is unique per
-//! call. Their two labels form the row's name, such as `data::update` or `AtomicNumber::add`.
+//! call. The labels of both name the row, such as `data::update` or `AtomicNumber::add`.
+//!
+//! A `target` holds the client under test and a path. The setup `create_node_with_child` creates
+//! the node at that path with one child, and passes the `target` on.
 
 use std::num::NonZeroU32;
 

@@ -5,6 +5,10 @@
 //! A run may have a fault, such as a server restart. Each program chooses a time for it at which
 //! its clients are active. The exact times are part of the scenario: the stored costs depend on
 //! them.
+//!
+//! The setup ends at `start_measuring_with_fault_at_ms`: costs count from there. Faults never
+//! affect `run.unmetered_client`, and its requests cost nothing. `with_background(workers, main)`
+//! runs both futures, and drops the workers when `main` ends.
 
 use std::{
     cell::{Cell, RefCell},
@@ -232,6 +236,7 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
             _ = client.detach();
             Ok(())
         };
+        // Works until `kill` returns. The replacement then works in a new session.
         with_background(jobs.work(&client, 20), kill).await?;
         jobs.work(&run.connect_client().await?, 20).await
     };
@@ -248,6 +253,7 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
             while !jobs.queue.is_empty().await? {
                 run.sleep_ms(50).await;
             }
+            // Kills worker number `round - 1`.
             killed.set(round);
             // Lets the worker stop before the next put.
             run.sleep_ms(20).await;

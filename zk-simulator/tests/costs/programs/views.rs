@@ -2,6 +2,10 @@
 //! waiting time, are compared with a stored table.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
+//!
+//! The setup ends at `start_measuring_with_fault_at_ms`: costs count from there. Faults never
+//! affect `run.unmetered_client`, and its requests cost nothing. `create_tree` creates `/tree/0`,
+//! `/tree/1` and so on.
 
 use std::time::Duration;
 

@@ -6,6 +6,8 @@
 //!
 //! A `Cluster` is an in-memory server, which here delays each reply by `ROUND_TRIP`. `cut_after`
 //! makes it apply the next request of a kind and disconnect without a reply.
+//!
+//! `applied(before, after)` is a successful result, with the values around that one addition.
 
 use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
@@ -60,9 +62,11 @@ async fn an_addition_joins_a_read_in_flight_and_waits_for_a_write_in_flight() {
 
     let first = spawn_add(&number, 1);
     sleep(ROUND_TRIP / 2).await;
+    // The read of `first` is in flight, so `second` can still share its write.
     let second = spawn_add(&number, -2);
     sleep(ROUND_TRIP).await;
 
+    // The shared write is in flight now, so this addition needs a second write.
     assert_eq!(number.add(4).await, applied(-1, 3));
     assert_eq!([first.await.unwrap(), second.await.unwrap()], [applied(0, 1), applied(1, -1)]);
     assert_eq!(write_count(&cluster, "/n"), 2);
@@ -84,10 +88,12 @@ async fn a_dropped_addition_affects_no_other() {
     }
 }
 
+/// A shared write must not depend on the caller that started it being polled again.
 #[tokio::test(start_paused = true)]
 async fn an_addition_that_is_not_polled_delays_no_other() {
     let (_cluster, _, number) = start_with_number("0").await;
     let mut unpolled = pin!(number.add(1));
+    // One poll queues the addition of 1. The addition of 2 then shares its write, and sees the 1.
     assert!(poll_fn(|cx| Poll::Ready(unpolled.as_mut().poll(cx))).await.is_pending());
 
     assert_eq!([number.add(2).await, number.add(4).await], [applied(1, 3), applied(3, 7)]);
@@ -170,10 +176,13 @@ async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own()
     // This changes the version that `first` has read, so its only attempt fails.
     rival.set_data("/n", b"50").await.unwrap();
 
+    // This addition had no part in that attempt, so it must not give up together with `first`.
     assert_eq!(number.add(2).await, applied(50, 52));
     assert_eq!(first.await.unwrap(), Ok(Outcome::NotApplied(Reason::GaveUp)));
 }
 
+/// All three handles name `/n` in one session. They must not share a write, because their chroot or
+/// layout differs.
 #[tokio::test(start_paused = true)]
 async fn additions_keep_their_own_node_and_settings() {
     let (cluster, client, number) = start_with_number("0").await;
@@ -189,6 +198,8 @@ async fn additions_keep_their_own_node_and_settings() {
     assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
 }
 
+/// The server answers nothing for 2.5 s. That is past the deadline of `first` (at 2 s), but not
+/// that of `second` (at 3 s). With one deadline for both, they would fail or succeed together.
 #[tokio::test(start_paused = true)]
 async fn each_addition_has_its_whole_deadline_and_no_more() {
     let (cluster, _, number) = start_with_number("0").await;
@@ -233,6 +244,7 @@ async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next()
     let (cluster, client, number) = start_with_number("0").await;
     let written = spawn_add(&number, 1);
     sleep(ROUND_TRIP * 5 / 4).await;
+    // The first write is already in flight, and is still unanswered when `close` is called.
     let waiting = spawn_add(&number, 2);
     sleep(ROUND_TRIP / 4).await;
 

@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 
 use crate::session::support::*;
 
+/// A name with five addresses gets five dials per round. If the name counted as one server, the
+/// back-off would double after each dial, while some addresses were still untried.
 #[test]
 fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
     let mut pair = Pair::new(config("ensemble"));
@@ -233,6 +235,7 @@ fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
 #[test]
 fn set_servers_ends_the_back_off() {
     let mut pair = Pair::new(config("a"));
+    // Five failed rounds leave the session waiting in a back-off.
     for _ in 0..5 {
         pair.wait_for_dial();
         pair.disconnect();
@@ -245,9 +248,12 @@ fn set_servers_ends_the_back_off() {
     assert_eq!(pair.now, before);
 }
 
+/// A successful handshake alone must not reset the back-off. Otherwise the client would keep
+/// redialling quickly when a server refuses to restore its watches.
 #[test]
 fn a_refused_set_watches_causes_a_back_off() {
     let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
+    // Sets a data watch, which the session must restore on every new link.
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data_body(b""));
     // The first link lasts over a second, so the back-off starts from its initial value.

@@ -3,6 +3,11 @@
 //! The ensemble has three servers, and sessions time out after 10 s. A server that is cut off drops
 //! its clients after the sync limit of 2.5 s. A new node contains `"data"`. A connect response with
 //! a timeout of 0 means that the session has expired.
+//!
+//! `harness.send` only delivers a request. `call`, `create` and `set` also wait for the reply, and
+//! `frames` takes what a client has received. `isolate` cuts a server off from the other servers,
+//! but not from its clients. `set_lag` delays each message between a follower and the leader by
+//! between half and all of the given time.
 
 use std::time::Duration;
 
@@ -49,6 +54,8 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
     assert_eq!(harness.read_data(reader, "/a").as_deref(), Some("new"));
 }
 
+/// Two followers each forward a create, and the leader is deposed when only one has arrived. Both
+/// clients see the same disconnect, but only the committed node may exist afterwards.
 #[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     let mut harness = Harness::new();
@@ -66,7 +73,7 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
 
     harness.ensemble.change_leader(harness.now);
 
-    // The commit needed another 100 ms to get back to the fast follower.
+    // The commit has not yet got back to the fast follower.
     assert_eq!(harness.frames(early), vec![], "neither is answered");
     assert_eq!(harness.frames(late), vec![], "neither is answered");
     assert!(harness.is_dropped(early) && harness.is_dropped(late));
@@ -204,6 +211,8 @@ fn a_server_that_is_cut_off_for_a_moment_keeps_its_clients() {
     assert!(harness.committed_data("/a").is_some());
 }
 
+/// Only the leader expires sessions, and it never learns of these pings. So the session expires
+/// while its client is still connected and gets replies.
 #[test]
 fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
     // With this limit, the server keeps its client for the whole test.
@@ -268,6 +277,8 @@ fn a_leader_that_rejoins_in_time_stays_leader() {
     assert!(harness.committed_data("/a").is_some() && !harness.is_dropped(client));
 }
 
+/// In read-only mode, a server creates *local* sessions, which no other server knows. It cannot
+/// resume a *global* session, which needs the leader. Local sessions end when the server rejoins.
 #[test]
 fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     let local = |options: &mut EnsembleOptions| options.read_only = Some(ReadOnly::LocalSessions);
@@ -276,6 +287,7 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     let follower = harness.followers()[0];
     let (writer, global) = harness.connect_with(leader, &connect_request());
     harness.create(writer, "/a", CreateMode::Persistent);
+    // Lets the follower apply the create before it is cut off.
     harness.advance(MAX_SERVER_LATENCY);
     harness.ensemble.isolate(follower, harness.now);
     harness.advance(PAST_SYNC_LIMIT);

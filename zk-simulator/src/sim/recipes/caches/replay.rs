@@ -80,6 +80,8 @@ impl Replay {
         }
     }
 
+    /// Applies an `Updated` event. `old` must be the state that was last reported, and `node` a
+    /// later state of the same node. A recreated node has another `czxid`, and is no update.
     fn update_node(
         &mut self,
         oracle: &Oracle,
@@ -95,6 +97,8 @@ impl Replay {
         }
     }
 
+    /// Applies a `Removed` event. Descendants must have been removed first, and `node` must be the
+    /// state that was last reported.
     fn remove_node(&mut self, path: &str, node: &CachedNode) -> Result<(), String> {
         let prefix = format!("{path}/");
         if let Some(below) = self.nodes.keys().find(|other| other.starts_with(&prefix)) {
@@ -118,7 +122,8 @@ impl Replay {
             && (!self.has_data || state.data.as_deref().unwrap_or_default() == &*node.data)
     }
 
-    /// Checks that no node is older than the transaction up to which the cache claims to be synced.
+    /// Checks the promise of `Synced { zxid }`: each node that existed at `zxid`, and still exists,
+    /// has been reported in its state at `zxid` or a later one.
     fn check_synced(&self, oracle: &Oracle, zxid: Zxid) -> Result<(), String> {
         // A node may be missing if an ACL denied reading it or an ancestor. The cache reports an
         // error for it instead.

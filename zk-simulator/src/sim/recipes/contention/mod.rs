@@ -3,6 +3,9 @@
 //!
 //! A `Task` is a handle to a simulated process and its one client. A `Worker` adds the state that
 //! all processes share. The `oracle` is the committed history, and `count` only records coverage.
+//!
+//! A run has three phases: faults are injected, then faults have ended and work finishes, and then
+//! the clients close. A *refusal* is a server error that an injected ACL or quota causes.
 
 mod holders;
 mod locks;
@@ -93,10 +96,11 @@ impl Task {
         stays_in_session: bool,
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
-        // The run fails if this guard still exists long after faults have ended.
+        // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
         // Records the paths and the start time, so that `check_error` can find the call's refusals.
         let scope = self.call_scope(roots);
+        // The coverage counter for an attempt that gets no guard: busy, timed out or cancelled.
         let (failure_counter, max_polls) = match attempt {
             Attempt::Try => ("tried in vain", NO_POLL_LIMIT),
             Attempt::Timeout(_) | Attempt::Wait => ("not had in time", NO_POLL_LIMIT),

@@ -116,6 +116,8 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
     assert_eq!(child_names(&client, "/rooms/three").await.len(), 0, "`ready` is deleted too");
 }
 
+/// `leave` must wait until every member node is deleted. A member that took the deletion of `ready`
+/// for the end of the round would leave too early.
 pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(context: TestContext) {
     let client = context.client().await;
     let kazoo = context.client().await;
@@ -135,6 +137,7 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
     // When kazoo leaves, it deletes `ready` first. It deletes its own node last.
     kazoo.delete("/rooms/mixed/ready").await.unwrap();
     let leaving = [inside, other].map(|inside| context.spawn(async move { inside.leave().await.unwrap() }));
+    // Both leaving members delete their nodes, so only `kazoo_node` remains.
     wait_for_children(&kazoo, "/rooms/mixed", 1).await;
     assert!(leaving.iter().all(|leaving| !leaving.is_finished()), "kazoo's member is still inside");
 
@@ -157,6 +160,7 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
     assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
 
+/// A waiting member watches `ready`. The watch event alone must not let the member in.
 pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;

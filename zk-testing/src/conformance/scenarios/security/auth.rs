@@ -41,10 +41,13 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
     assert!(users.contains(&"alice") && users.contains(&"bob"), "{users:?}");
 }
 
+/// A server keeps credentials per connection, not per session. So the client must resend both those
+/// from the builder (alice) and those added later (bob), ahead of any waiting request.
 pub async fn all_credentials_are_sent_again_after_a_reconnect(context: TestContext) {
     let line = context.line();
     let client = with_timeout(context.builder(&line.through).auth(alice()).connect()).await.unwrap();
     with_timeout(client.add_auth(AuthInfo::digest("bob", "secret"))).await.unwrap();
+    // Only alice and bob have access, so a request that overtook the credentials gets `NoAuth`.
     client.create("/mine", b"").acl(&Acl::creator_all()).await.unwrap();
     let mut states = client.states();
 
@@ -70,6 +73,7 @@ pub async fn credentials_added_while_disconnected_are_sent_on_the_next_connectio
     line.sever();
     wait_for_state(&mut states, is_suspended).await;
     let added = client.add_auth(alice());
+    // With this ACL, the create succeeds only if the credentials reach the server first.
     let acl = Acl::creator_all();
     let created = client.create("/mine", b"").acl(&acl).send();
     line.mend();

@@ -61,8 +61,9 @@ async fn connect(cluster: &Cluster, request_timeout: Option<Duration>) -> Client
     cluster.connect_with(builder).await.unwrap()
 }
 
-/// Runs a function with an outage before its first reply, then before its second, and so on, until
-/// it ends before the outage.
+/// Runs `function` with an outage before its first reply, then before its second, and so on, until
+/// `function` finishes before the outage begins. The outage never ends. `function` may then return
+/// an error, but must return within `MAX_FUNCTION_TIME`.
 async fn assert_returns_despite_outage(
     request_timeout: Option<Duration>,
     function: impl AsyncFn(&Client) -> TestResult,
@@ -75,6 +76,7 @@ async fn assert_returns_despite_outage(
             cluster.delay_replies(REPLY_DELAY);
             let mut running = pin!(function(&client));
 
+            // Runs the function for `replies` round trips. The timeout does not cancel it.
             if let Ok(outcome) = time::timeout(REPLY_DELAY * replies, &mut running).await {
                 outcome.unwrap();
                 assert!(replies > 0, "no outage was tested");
@@ -128,7 +130,8 @@ fn every_example_is_tested_here() {
 #[tokio::test(start_paused = true)]
 async fn graceful_shutdown_answers_and_stops_in_time() {
     for outage in Outage::ALL {
-        // Before the service is registered, after that, and when the signal comes.
+        // The outage begins before the service is registered, after that, or with the shutdown
+        // signal, which always comes at 60 s.
         for begin in [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(60)] {
             let (cluster, client) = cluster_and_client().await;
             cluster.delay_replies(REPLY_DELAY);
@@ -274,6 +277,7 @@ async fn registry_calls_end_and_a_provider_keeps_its_instances() {
         outage.begin(&cluster);
         sleep_secs(120).await;
 
+        // The provider must keep offering the last instance that it knew before the outage.
         assert_eq!(Vec::from_iter(picked(&provider)), ["north"], "{outage:?}");
     }
 }
@@ -318,6 +322,8 @@ async fn service_outlasts_an_outage_and_stops() {
     assert_survives_outage(async |client| Ok(service::campaign(client).await?)).await;
 }
 
+/// Only the closure's argument suffers the outage: first the source, and then the target. The other
+/// client has a separate, healthy `Cluster`.
 #[tokio::test(start_paused = true)]
 async fn sync_ensembles_outlasts_an_outage_of_either_side_and_stops() {
     assert_survives_outage(async |source| {

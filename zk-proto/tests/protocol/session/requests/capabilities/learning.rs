@@ -14,10 +14,14 @@
 //! they also prove that the others were held back.
 //!
 //! The event `Suspended(Left)` means that the client has closed the connection itself.
+//!
+//! `Pair::connected()` has a single server, so a reconnect returns to that server.
 
 use super::{create_reply, create2_reply, on_server_before_3_5, set_data};
 use crate::session::support::*;
 
+/// After the refusal, all six requests must be sent in their original order, with `create` in place
+/// of `create2`. Had the `setData` been in flight at the disconnect, it would have failed.
 #[test]
 fn no_request_is_lost_when_an_old_server_refuses_create2() {
     let mut pair = Pair::connected();
@@ -27,6 +31,7 @@ fn no_request_is_lost_when_an_old_server_refuses_create2() {
     pair.submit(&Create2::new("/c", b""), 'c');
     pair.submit(&set_data("/a"), 's');
     pair.submit_resendable_read("/a", 'l');
+    // The `setData` waits for the first use of `create2`. The last read may not overtake it.
     let sent = pair.take_requests();
     let ops: Vec<_> = sent.iter().map(|request| request.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::Create2, OpCode::GetData, OpCode::Create2], "the write waits");
@@ -74,6 +79,8 @@ fn the_first_create2_is_never_in_flight_with_another_write() {
     }
 }
 
+/// A server of 3.5 or 3.6 accepts `create2` and refuses `whoAmI`. Neither reply may change what the
+/// session assumes about the other operation.
 #[test]
 fn support_for_one_operation_does_not_imply_newer_ones() {
     let mut pair = Pair::connected();
@@ -83,6 +90,7 @@ fn support_for_one_operation_does_not_imply_newer_ones() {
 
     pair.submit(&set_data("/a"), 's');
     pair.submit(&WhoAmI, 'w');
+    // Only the write was sent: `whoAmI` is still a first use, and waits for this reply.
     pair.answer_next(&record(&Stat::default()));
     pair.submit_resendable_read("/a", 'r');
     let sent = pair.take_requests();
@@ -93,16 +101,19 @@ fn support_for_one_operation_does_not_imply_newer_ones() {
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
     pair.submit(&set_data("/b"), 's');
-    // The read is resent. `create2` is still known to work, so the write behind it does not wait.
+    // The read is resent. `create2` is still known to work, so the write after it does not wait.
     assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::Create2, OpCode::SetData]);
 }
 
+/// A 3.5 server would refuse `whoAmI`, but could apply a `create2` whose reply is then lost. So
+/// whichever of the two operations is submitted second must wait.
 #[test]
 fn first_uses_of_operations_from_different_releases_do_not_overlap() {
     let create = Create2::new("/b", b"");
     let mut pair = Pair::connected();
     pair.submit(&WhoAmI, 'w');
     pair.submit(&create, 'b');
+    // Only `whoAmI` was sent.
     let sent = pair.take_request();
     assert_eq!(pair.take_ops(), [], "a refused whoAmI would lose the create's reply");
     pair.refuse_as_unimplemented(&sent);
@@ -110,6 +121,7 @@ fn first_uses_of_operations_from_different_releases_do_not_overlap() {
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), [OpCode::Create2]);
 
+    // The opposite order, in a new session: both creates are sent, and `whoAmI` waits.
     let mut pair = Pair::connected();
     pair.submit(&create, '1');
     pair.submit(&create, '2');
@@ -124,6 +136,7 @@ fn no_request_is_lost_when_an_old_server_refuses_to_remove_a_watch() {
     pair.answer_next(&data_body(b""));
     pair.take_events();
 
+    // `unwatch` queues a `removeWatches`, which needs 3.5. The write must wait for this first use.
     pair.with_session(|session| session.unwatch(watch));
     pair.submit(&set_data("/a"), 's');
     let sent = pair.expect_request(OpCode::RemoveWatches);
@@ -134,9 +147,12 @@ fn no_request_is_lost_when_an_old_server_refuses_to_remove_a_watch() {
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
 }
 
+/// The session restores persistent watches with `setWatches2`, which needs 3.6. That request can be
+/// a first use too, so a write must wait for its reply.
 #[test]
 fn no_write_is_lost_when_an_old_server_refuses_to_restore_a_persistent_watch() {
     let mut pair = Pair::connected();
+    // Sets a persistent watch. `'p'` tags the request, and `"w"` the watch's events.
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
     pair.answer_next(&record(&ErrorCode::Ok));
     pair.disconnect();
@@ -150,6 +166,7 @@ fn no_write_is_lost_when_an_old_server_refuses_to_restore_a_persistent_watch() {
     pair.refuse_as_unimplemented(&sent);
     assert_eq!(pair.take_events(), ["w: Unsupported /a", "Suspended(Left)"]);
 
+    // The refusal has ended the watch, so there is nothing to restore before the write.
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), [OpCode::SetData]);
 }
@@ -160,6 +177,7 @@ fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
     pair.submit_with(&WhoAmI, 'w', with_resend()).unwrap();
     assert_eq!(pair.take_ops(), [OpCode::WhoAmI]);
 
+    // `whoAmI` gets no reply, so it is still a first use when the session resends it.
     pair.reconnect();
     pair.submit(&set_data("/a"), 's');
 
@@ -168,6 +186,7 @@ fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
 
 #[test]
 fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
+    // This server has already refused a `create2`, and the session has reconnected to it.
     let mut pair = on_server_before_3_5();
 
     pair.submit(&GetData::new("/a"), 'a');
@@ -178,6 +197,7 @@ fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
 
     // Persistent watches (3.6), `whoAmI` (3.7) and containers (3.5) are all too new for the server.
     assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::GetData]);
+    // These are the tags of the three requests. `w` is `whoAmI`, not the watch.
     let refused = ["p", "w", "c"].map(|tag| format!("{tag}: Server(Unimplemented)"));
     assert_eq!(pair.take_events(), refused);
     assert_eq!(pair.session().watch_count(), 0);
@@ -185,6 +205,8 @@ fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
+/// Releases may differ within an ensemble. One server's refusal must not apply to the other server,
+/// and must still be remembered when the session returns.
 #[test]
 fn capabilities_are_tracked_per_server() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
@@ -192,10 +214,12 @@ fn capabilities_are_tracked_per_server() {
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.refuse_next_as_unimplemented();
 
+    // A server that refuses an operation is healthy, so the session dials it again.
     assert_eq!(pair.wait_for_dial().host, old.host, "the same server gets a plain create");
     pair.connect(&Handshake::default());
     pair.answer_next(&create_reply("/a"));
 
+    // After an ordinary disconnect, the session moves to the other server.
     pair.disconnect();
     assert_ne!(pair.wait_for_dial().host, old.host);
     pair.connect(&Handshake::default());
@@ -209,6 +233,8 @@ fn capabilities_are_tracked_per_server() {
     assert_eq!(pair.take_ops(), [OpCode::Create], "the old one is still known");
 }
 
+/// A failed dial makes the session forget that the server has refused `create2`. Otherwise the
+/// session would keep sending `create` after an upgrade.
 #[test]
 fn a_server_that_was_down_may_be_a_newer_one() {
     let mut pair = on_server_before_3_5();

@@ -1,7 +1,7 @@
 //! Checks each take and acknowledgement of a work queue against the committed history (the oracle).
 //!
 //! An item is stored in a sequential node, its *entry*. A worker reserves the item by creating an
-//! ephemeral node, its *claim*, and acknowledges it by deleting both nodes.
+//! ephemeral node, its *claim*, and acknowledges the item by deleting both nodes.
 //!
 //! Suppose that worker A has claimed an item. Worker B may get it only once that claim is gone, for
 //! example because A's session has expired, or a simulated operator has deleted the claim. After A
@@ -71,7 +71,7 @@ impl Worker<WorkScript> {
         self.count("delivered");
         // `claim()` is the path of the claim, and `session()` the session that created it.
         self.count_if(self.was_claimed_in_batch(delivery.claim()), "claimed with a marker");
-        // The worker's session may have ended without its knowledge. Its claim is then gone, so
+        // The worker's session may have ended unnoticed. The worker's claim is then gone, so
         // another worker may rightly hold or have finished the item.
         if self.oracle(|oracle| oracle.is_alive(delivery.session())) {
             self.check_not_acked_before(delivery);
