@@ -36,6 +36,8 @@ fn the_application_answers_a_deferred_sasl_step_through_the_client() {
     let mut challenge = ManualTask::pending(client.next_challenge());
     server.connect(SESSION);
 
+    // `connect` has answered the connect request, which starts SASL. `result` asserts that this has
+    // woken the waiting task.
     let challenge = challenge.result().unwrap();
     // The client speaks first in SASL, so the first step has no server token.
     assert_eq!(challenge.token.0, None);
@@ -67,7 +69,8 @@ fn a_sasl_step_may_fail() {
 #[derive(Clone, Debug)]
 struct Slow(Receiver<Step>);
 
-/// Returns a client that has its connect response. It stays `Connecting` until SASL is complete.
+/// Returns a client that has its connect response, and whose driver awaits the first SASL step. The
+/// `Sender` supplies each step's result. The client stays `Connecting` until SASL is complete.
 fn with_slow_steps() -> (ScriptedServer, Client, Sender<Step>) {
     let (steps, receiver) = unbounded();
     let (server, client) =
@@ -110,6 +113,9 @@ fn a_mechanism_that_takes_time_is_awaited_by_the_driver() {
     assert!(matches!(client.state(), State::Connected { .. }), "{:?}", client.state());
 }
 
+/// A SASL exchange belongs to one connection (*link*). A failed step ends the client only while
+/// that connection is open. After a disconnect, the client must ignore the step and keep trying to
+/// connect.
 #[test]
 fn a_deferred_step_that_arrives_after_its_link_was_lost_is_ignored() {
     let (mut server, client, steps) = with_slow_steps();

@@ -60,6 +60,9 @@ fn a_lock_without_unique_names() {
     });
 }
 
+/// Three contenders share a session and a name prefix, so their nodes have the same owner and
+/// differ only in their numbers. After a lost reply, a contender must not adopt another one's node,
+/// or both would hold the lock.
 #[test]
 fn contenders_of_one_client_without_unique_names() {
     with_each_refusal_or_write_fault(async |env| {
@@ -117,6 +120,8 @@ fn a_lock_with_a_fast_handover() {
     });
 }
 
+/// A `MultiLock` needs all of its locks. It must report the loss of one, and still free the other
+/// when it is released.
 #[test]
 fn several_locks() {
     with_each_refusal_or_write_fault(async |env| {
@@ -186,6 +191,8 @@ pub(crate) async fn wait_for_term(candidate: &Candidate) -> Term {
     }
 }
 
+/// Our candidate leads twice. Its first term ends when its node is deleted, and its second when it
+/// steps down. Each time, a rival must take over, and our candidate must stop leading.
 #[test]
 fn an_election() {
     with_each_refusal_or_write_fault(async |env| {
@@ -200,6 +207,7 @@ fn an_election() {
         assert!(!ours.is_leading());
         assert!(theirs.is_leading());
 
+        // The rival withdraws. Our candidate rejoins the election by itself, and so leads again.
         drop(theirs);
         let second = wait_for_term(&ours).await;
         // The rival has led in between, but did not call `epoch`.
@@ -320,7 +328,8 @@ fn a_double_barrier() {
     });
 }
 
-/// Checks that the kept node is the only one below `/a`, and returns its path.
+/// Waits 12 s, so that the recipe gets past its fault. Then checks that the kept node has `data`
+/// and is the only node below `/a`. Returns the node's path.
 async fn wait_and_check_node(env: &TestEnv, kept: &Kept, data: &str) -> String {
     env.wait_for_retries().await;
     let presence = kept.presence().unwrap_or_else(|| panic!("{:?}", kept.state()));

@@ -20,6 +20,8 @@ use crate::{network::Link, scripted::WakeCounter};
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
 impl Shared {
+    /// Polls the script and the drivers until the script ends. Panics if they stay busy while no
+    /// virtual time passes, or if the script exceeds `TIME_LIMIT`.
     pub(super) fn run_to_completion<F: Future>(&self, mut script: Pin<&mut F>) -> F::Output {
         let wakes = Arc::new(WakeCounter::default());
         let waker = Waker::from(wakes.clone());
@@ -119,6 +121,8 @@ impl Shared {
         has_delivered
     }
 
+    /// Records a request of the client under test, and asks the test's `filter` which fault to
+    /// inject there, if any.
     fn record_and_choose_fault(&self, request: &Request) -> Option<Fault> {
         let position = self.requests.borrow().len();
         self.requests.borrow_mut().push(request.clone());

@@ -21,6 +21,8 @@ fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
     assert_eq!(reply.decode::<Create<'_>>().unwrap(), "/x");
 }
 
+/// The chroot matches whole path segments. A plain prefix test would take `/apple` for a node in
+/// `/app`.
 #[test]
 fn only_events_at_and_below_the_chroot_are_delivered() {
     let mut pair = with_chroot("/app");
@@ -46,6 +48,8 @@ fn the_configuration_node_is_absolute_under_any_chroot() {
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeDataChanged /zookeeper/config"]);
 }
 
+/// Watchers of one node share the server's watch, and each sees the path relative to its own
+/// chroot. Removing one watcher must not remove the watch that the others still need.
 #[test]
 fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     let mut pair = with_chroot("/app");
@@ -74,6 +78,7 @@ fn replay_uses_server_paths_and_resync_events_use_client_paths() {
 
     pair.reconnect();
 
+    // The only request after the handshake is `setWatches2`, which replays the watches.
     let paths = pair.take_request().watch_paths();
     assert_eq!(paths.persistent, ["/app"]);
     assert_eq!(paths.recursive, ["/other/x"]);
@@ -100,7 +105,7 @@ fn a_path_with_invalid_utf_8_is_decoded_lossily() {
     );
 }
 
-/// Returns a session with a chroot.
+/// Returns a connected session with a chroot, and without pending events.
 fn with_chroot(root: &str) -> Pair {
     let mut pair = Pair::new(config_with(|config| config.root = Chroot::new(root).unwrap()));
     pair.connect(&Handshake::default());
@@ -112,7 +117,8 @@ fn options(root: Option<&str>) -> SubmitOptions {
     SubmitOptions { root: root.map(|root| Chroot::new(root).unwrap()), ..SubmitOptions::default() }
 }
 
-/// Sets a watch and confirms it. `root`, if given, replaces the configured chroot.
+/// Sets a watch, answers its request with success, and discards the resulting events. `root`, if
+/// given, replaces the configured chroot.
 fn set_watch(pair: &mut Pair, request: &impl Watched, watch: &'static str, root: Option<&str>) {
     pair.watch_with(request, 'a', watch, options(root));
     pair.answer_next(&stat_body());

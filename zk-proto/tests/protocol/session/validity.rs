@@ -141,6 +141,7 @@ fn the_margin_can_be_chosen() {
         let Case { margin_secs, valid_secs, disconnects_after_ms } = case;
         let mut pair = Pair::connected_with(config_with(|config| config.validity_margin = Some(margin_secs * SECOND)));
         assert_eq!(validity_of(&pair), pair.now + valid_secs * SECOND);
+        // The server stays silent: `flush` sends the pings that are due, and the test answers none.
         let step_ms: u32 = 500;
         for _ in 0..disconnects_after_ms / step_ms {
             assert!(matches!(pair.session().state(), State::Connected { .. }));
@@ -151,6 +152,8 @@ fn the_margin_can_be_chosen() {
     }
 }
 
+/// A disconnected session is `Suspended` until `valid_until`, and then `PresumedLost`. That state
+/// is only the client's guess, so the client must keep trying to resume the session.
 #[test]
 fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
     let mut pair = Pair::connected();
@@ -223,6 +226,8 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
     assert!(matches!(pair.session().state(), State::Connected { .. }));
 }
 
+/// The session's clock never goes back. If a driver passes in an old time, the session uses the
+/// latest time that it has seen. Otherwise pings and reconnects would be due too early.
 #[test]
 fn an_earlier_timestamp_is_ignored() {
     let mut pair = Pair::connected();
@@ -230,6 +235,7 @@ fn an_earlier_timestamp_is_ignored() {
     pair.advance(7 * SECOND);
     let ping_at = pair.session().poll_timeout();
 
+    // The time of the handshake, 7 s ago.
     let earlier = Instant::ORIGIN;
     pair.with_session(|session| session.handle_timeout(earlier));
     assert_eq!(pair.session().poll_timeout(), ping_at);
@@ -270,6 +276,7 @@ fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
     }
 }
 
+/// Fails the disconnected session's connection attempt. Does nothing during a back-off.
 fn fail_pending_dial(pair: &mut Pair) {
     if pair.link().is_some() {
         pair.disconnect();

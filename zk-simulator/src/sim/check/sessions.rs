@@ -173,11 +173,14 @@ mod tests {
 
     #[test]
     fn a_client_must_not_rely_on_an_expired_session() {
+        // The session has expired at 5 s, so only a later `valid_until` is a violation.
         for (valid_until, passes) in [(None, true), (Some(at(4)), true), (Some(at(5)), true), (Some(at(6)), false)] {
             assert_eq!(check_validity(1, SESSION, valid_until, at(5)).is_ok(), passes, "{valid_until:?}");
         }
     }
 
+    /// An expiry is the client's fault if a server was reachable for longer than the client needs
+    /// to dial it. `passes` means that the check accepts the expiry as unavoidable.
     #[test]
     fn a_session_that_could_have_been_saved_must_not_expire() {
         let millis = Duration::from_millis;

@@ -26,6 +26,8 @@ workload! {
     pub struct Deletions;
     name: "deletions",
     script: Deletions,
+    // "there was none": the call deleted no node. "made anew since": the root existed again when
+    // the call returned. "dropped": the call was cancelled. "at rest": after the faults had ended.
     counters: ["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"],
 }
 

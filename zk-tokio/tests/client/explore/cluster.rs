@@ -87,6 +87,9 @@ async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbea
     Ok(())
 }
 
+/// The cluster must stop accounting for skipped heartbeats while the server is paused. Otherwise
+/// the client would never notice the silence. The pause outlasts the session timeout, so the client
+/// returns with a new session.
 #[tokio::test(start_paused = true)]
 async fn an_idle_client_notices_a_paused_server_and_comes_back() -> TestResult {
     let (cluster, client) = cluster_and_client().await;
@@ -124,6 +127,8 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Test
     Ok(())
 }
 
+/// A fault that waits for a ping must trigger even though the cluster has been skipping this idle
+/// client's pings.
 #[tokio::test(start_paused = true)]
 async fn a_fault_can_be_injected_at_a_heartbeat() -> TestResult {
     let (cluster, client) = cluster_and_client().await;
@@ -199,6 +204,8 @@ async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> TestRe
     Ok(())
 }
 
+/// Tokio's paused clock advances only while all tasks are idle. If every reply came at once, the
+/// polling loop would keep the other task's sleep from ever ending.
 #[tokio::test(start_paused = true)]
 async fn time_passes_for_a_loop_that_polls() -> TestResult {
     let cluster = Cluster::new();

@@ -38,6 +38,8 @@ async fn reads_of_small_nodes_keep_up_with_plain_calls() {
     compare_with_plain_calls(batched_read_caller).await;
 }
 
+/// Makes each seed's calls twice, plain and combined. This catches a batch that reorders writes, or
+/// in which one failing or dropped call changes the result of another.
 async fn compare_with_plain_calls(new_caller: NewCaller) {
     for seed in 0..sized(4, 24) {
         let (plain_time, plain) = run(new_caller, Mode::Plain, seed).await;
@@ -168,6 +170,7 @@ fn batched_read_caller(client: Client, mode: Mode) -> Caller {
             let stat = client.set_data(path, b"1").await.map_err(|error| error.to_string())?;
             return Ok(Success::Written { position: stat.version.into() });
         }
+        // A wrong version becomes an error, which fails the comparison with the plain run.
         let (_, stat) = client.get_data(path).await.map_err(|error| error.to_string())?;
         if stat.version == before {
             Ok(Success::NoKnownWrite)

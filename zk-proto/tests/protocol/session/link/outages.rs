@@ -208,6 +208,8 @@ fn dials_stay_frequent_shortly_after_the_session_timeout() {
     }
 }
 
+/// Refused dials must not lengthen the time limit of later dials. Otherwise one hanging dial would
+/// use up much of the time that the session has left.
 #[test]
 fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
     // A restarted server refuses connections at first, and then misses some of the many that all of
@@ -222,6 +224,7 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
             client.session.handle_disconnected(link, client.now);
         }
 
+        // The test never answers this dial, so the next one follows its timeout and any back-off.
         let _hanging = client.wait_for_dial();
         let hangs_since = client.now;
         let _replacement = client.wait_for_dial();

@@ -222,7 +222,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.link().expect("a link is wanted").0
     }
 
-    /// Waits until the session wants a link. Returns its server.
+    /// Advances the clock from timer to timer until the session wants a link. Returns that link's
+    /// server.
     pub(crate) fn wait_for_dial(&mut self) -> Server {
         loop {
             match self.link() {
@@ -283,7 +284,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.links.get(&self.link_id()).map_or(0, |buffers| buffers.whole_input.len())
     }
 
-    /// Takes all output of the session for the wanted link.
+    /// Moves the session's output for the wanted link into `LinkBuffers::sent`, where the test can
+    /// still read it. From now on, the session counts those requests as sent.
     pub(crate) fn flush(&mut self) {
         if let Some((link, _)) = self.link() {
             while self.flush_one_transmit(link).is_some() {}
@@ -400,8 +402,9 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         request
     }
 
-    /// Ends the link and opens another one for the same session. Returns the session's connect
-    /// request.
+    /// Ends the link, advances the clock to the next dial, and resumes the session at the server
+    /// that the session picks. Leaves the resulting events and requests for the test to take.
+    /// Returns the session's connect request.
     pub(crate) fn reconnect(&mut self) -> ConnectRequest {
         self.disconnect();
         self.connect(&Handshake::default())

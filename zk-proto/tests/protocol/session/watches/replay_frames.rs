@@ -16,6 +16,8 @@ const LENGTH_BYTES: usize = 4;
 /// The length field and the request header.
 const HEADER_BYTES: usize = LENGTH_BYTES + 8;
 
+/// A replay sends each watch once, in frames within the size limit. Each frame carries the last
+/// zxid from before the disconnect, from which the server determines the missed events.
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
     // No watch, only `/`, about one frame, and 512 KiB (10 MiB if `ZK_TEST_FULL` is set).
@@ -92,6 +94,8 @@ fn replay_frames_shrink_after_a_disconnect() {
     }
     let mut frames = Vec::new();
 
+    // The test never answers the replay. So from the second round on, `reconnect` looks like a
+    // server that closes the connection because a frame is too large.
     for _ in 0..5 {
         pair.reconnect();
         let sent = pair.take_requests();
@@ -105,6 +109,8 @@ fn replay_frames_shrink_after_a_disconnect() {
     assert_eq!(frames[3], frames[4], "down to 2 KiB");
 }
 
+/// The size limit never falls below 2 KiB. A replay of exactly that size must still be a single
+/// frame after it went unanswered. `take_request` asserts that there is only one.
 #[test]
 fn a_frame_of_watches_of_2_kib_does_not_shrink() {
     let mut pair = Pair::connected();

@@ -48,6 +48,7 @@ workload! {
         "conflict",
         // An operator deleted a member's node.
         "disturbed",
+        // A member left without awaiting `leave` to its end.
         "dropped",
         "event: Joined",
         "event: Left",
@@ -57,9 +58,11 @@ workload! {
         "event: Updated",
         "joined",
         "left",
+        // A member stayed in its group after the faults had ended.
         "member at rest",
         "payload set",
         "refused to join twice",
+        // A process's own view showed its new member before any reply from the server.
         "shown at once",
     ],
 }
@@ -151,7 +154,9 @@ impl Script for Memberships {
         if is_member { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
-    /// Runs once faults have ended and clients have had time to finish.
+    /// Checks that each group has as many nodes as members that own one, and that each observer
+    /// shows those nodes. This catches a node that a former member has leaked. Runs *at rest*: once
+    /// faults have ended and clients have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         // The number of member nodes in each group.
         let mut expected = [0; GROUPS.len()];

@@ -116,7 +116,8 @@ impl DeletionLedger {
         if self.operator_deletes.contains(path) {
             return true;
         }
-        // The node is not the deleter's, but the delete may have been meant for one that was.
+        // The node belongs to another session. Allow that only if the deleter has released a node
+        // of its own at this path, and its delete may have hit that node's replacement.
         has_released && raced_with_replacement(deleter, node, change, oracle)
     }
 

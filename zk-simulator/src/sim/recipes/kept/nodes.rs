@@ -42,6 +42,7 @@ workload! {
     name: "kept-nodes",
     script: Keepers::default(),
     counters: [
+        // The handle had adopted another writer's data.
         "accepted",
         "blocked",
         "disturbed by deletion",
@@ -50,10 +51,14 @@ workload! {
         "established",
         "inherited",
         "kept at rest",
+        // A sequential node was recreated at its former path.
         "kept its number",
+        // A task stopped keeping a persistent node without deleting it.
         "left",
         "made again",
+        // A handle with `OnForeign::Fail` reached the state `Failed`.
         "refused",
+        // A call of `remove` was cancelled.
         "removal given up",
         "removed",
         "replaced in one transaction",

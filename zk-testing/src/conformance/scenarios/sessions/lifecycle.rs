@@ -35,6 +35,7 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
 
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     assert_eq!(failure.waited, limit);
+    // The causes are in the order of the connect string.
     let causes: Vec<&str> = failure.servers.iter().map(|(_, cause)| cause.as_deref().unwrap_or("none")).collect();
     assert!(causes[0].contains("refused"), "{error}");
     assert!(causes[1].contains("no answer in time"), "{error}");
@@ -47,9 +48,11 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
 }
 
 pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: TestContext) {
+    // A server for this scenario alone, so stopping it affects no other scenario.
     let server = context.server();
     server.stop();
     let client = context.builder(&server.connect_string()).connect_lazy();
+    // `send` queues the request now, without waiting for its future to be polled.
     let created = client.create("/node", b"").send();
     assert_eq!(client.state(), State::Connecting);
     assert_eq!(client.session(), None);

@@ -36,6 +36,8 @@ pub async fn every_one_shot_watch_fires_once(context: TestContext) {
     client.create("/later", b"").await.unwrap();
     client.delete("/later").await.unwrap();
 
+    // `events_so_far` does not wait, and need not: the server sends an event before the reply to
+    // the write that caused it.
     assert_eq!(events_so_far(&mut data), [(NodeDataChanged, "/node".to_string())]);
     assert_eq!(events_so_far(&mut present), [(NodeDataChanged, "/node".to_string())]);
     assert_eq!(events_so_far(&mut absent), [(NodeCreated, "/later".to_string())]);
@@ -142,6 +144,8 @@ pub async fn only_the_kind_of_watch_without_a_watcher_is_removed(context: TestCo
     assert_eq!(events_so_far(&mut children).len(), 1);
 }
 
+/// Each round sets four kinds of watch on one node, and drops three of the watchers. The client's
+/// removals must not take the fourth watch with them, and no watch may be left at the end.
 pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();

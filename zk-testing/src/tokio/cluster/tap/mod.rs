@@ -96,7 +96,8 @@ impl Tap {
         }
     }
 
-    /// Returns when a slow request arrives. Later ones wait behind it.
+    /// Returns when the request that `Fault::Slow` holds back reaches the server. The connection's
+    /// later requests wait until then.
     pub(super) fn slow_request_due(&self) -> Option<Instant> {
         self.slow_request.as_ref().map(|(due, _)| *due)
     }

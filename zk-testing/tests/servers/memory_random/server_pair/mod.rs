@@ -289,6 +289,8 @@ impl ServerPair {
         self.flush()
     }
 
+    /// Lets the in-memory server handle a request now, and queues that server's output as expected.
+    /// The real server gets the request only at the next `flush`.
     fn send_request(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
         self.clients[client].last_xid += 1;
         let xid = match op {
@@ -411,6 +413,8 @@ impl ServerPair {
         Ok(())
     }
 
+    /// Reads from the real server until all of `client`'s expected output is matched. Returns the
+    /// first difference.
     fn receive_and_compare(&mut self, client: usize) -> Result<(), Difference> {
         while let Some(expected) = self.clients[client].expected.pop_front() {
             match expected {

@@ -75,7 +75,10 @@ impl Entry {
 /// What a cancelled take does with an item whose entry it has already deleted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CancelledTake {
+    /// The item must not be lost while the session lives. An `exact` take puts the item back. A
+    /// timed-out `take_timeout` is held to the same rule, even without `exact`.
     PutsItemBack,
+    /// The take was dropped, and did not have the `exact` option.
     MayLoseItem,
 }
 
@@ -202,6 +205,8 @@ impl History {
         Ok(())
     }
 
+    /// Returns whether there is a known cause for `session` to have deleted `entry`. Without one,
+    /// the queue has lost the entry's item.
     fn is_deletion_explained(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
         let is_taken = self
             .taken_by
