@@ -76,7 +76,8 @@ impl StepContext {
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         // Record the create before sending it, so that it is remembered even if this future is
-        // dropped. The cleanup comes later, in `sweep_late_creates`.
+        // dropped. `with_late_write_tracker` does not fit here, because the cleanup comes later, in
+        // `sweep_late_creates`.
         let tracker = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { tracker, data: data.clone() });
         let result = create.await;

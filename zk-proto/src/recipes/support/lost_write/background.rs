@@ -2,6 +2,7 @@
 //!
 //! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
 //! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
+//! This happens only if that server also delivers an old handshake, which moves the session back.
 //!
 //! So a task looks for `/a` periodically, to delete it. No caller waits for the task, so it can
 //! allow for a long stall (40 s by default). [`late_nodes`](crate::recipes::support::late_nodes)

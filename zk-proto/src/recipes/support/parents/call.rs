@@ -2,7 +2,7 @@
 
 use core::{fmt, pin::Pin};
 
-use super::{MAX_ATTEMPTS, ensure_parent_of_call};
+use super::{MAX_ATTEMPTS, ensure_ancestors};
 use crate::{
     client::{Call, CallError, Error},
     code::ErrorCode,
@@ -12,22 +12,23 @@ use crate::{
 };
 
 impl<'a, T> Call<'a, Create2<'a>, T> {
-    /// Also creates the missing ancestors, as persistent nodes. Call it last.
+    /// Also creates the missing ancestors, as persistent nodes. Set the node's own options first.
     ///
-    /// They get the ACL from [`parents_acl`](CreateWithParents::parents_acl), or else the
-    /// client's [`default_acl`](crate::client::Builder::default_acl).
+    /// If the ancestors exist, no extra request is sent: the client creates them only after the
+    /// server has answered with `NoNode`.
     ///
-    /// Without either, they get the first of these ACLs that lets this client create children:
+    /// New ancestors get the ACL from [`parents_acl`](CreateWithParents::parents_acl), or else the
+    /// client's [`default_acl`](crate::client::Builder::default_acl). Set one of them for a node
+    /// with [`Acl::read_only`], whose new ancestors are otherwise open to all clients.
+    ///
+    /// Without either, the client needs an ACL that lets it create children. It tries in turn:
     ///
     /// 1. The node's ACL.
     /// 2. The node's ACL, plus all permissions for the client's own identities.
-    /// 3. If the node's ACL lets no client create children: all permissions for the identities that
-    ///    it names. [`Acl::read_only`] names all clients, so such a node's parents are open.
+    /// 3. All permissions for the identities in the node's ACL, but only if that ACL grants
+    ///    `CREATE` to none of them.
     ///
-    /// If none does, the call fails with [`NoAuth`](ErrorCode::NoAuth) and creates nothing.
-    ///
-    /// While these nodes exist, this costs nothing: the client looks at them only when the server
-    /// reports a missing one.
+    /// If all fail, the call returns [`NoAuth`](ErrorCode::NoAuth) and creates nothing.
     ///
     /// ```
     /// # use zk_proto::client::{Client, Error};
@@ -98,11 +99,12 @@ async fn create_with_parents<T>(create: CreateWithParents<'_, T>) -> Result<T, E
         };
         let (client, create, timeout) = call.parts();
         let Some(parent) = path::parent(create.path) else { return Err(error) };
-        let create_parents = ensure_parent_of_call(client, parent, create.acl, parents_acl);
+        let create_parents = ensure_ancestors(client, parent, create.acl, parents_acl);
         match timeout {
             Some(timeout) => client.timeout(timeout, create_parents).await??,
             None => create_parents.await?,
         }
     }
+    // The last round has created the parents again. This time, `NoNode` is final.
     call.await
 }
