@@ -7,7 +7,7 @@
 //!
 //! A *plain* write is one that the application builds itself, such as a `client.create` of `/a/b`.
 //! It may depend on an earlier write, such as the create of `/a`. So when any write is lost, the
-//! oldest unanswered plain write fails too, even if it was never sent. So do all writes behind it.
+//! oldest unanswered plain write fails too, even if it was never sent. So do all writes after it.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 
@@ -37,7 +37,7 @@ fn inject_at_next_write(env: &TestEnv, fault: Fault) {
     env.set_fault_filter(move |_, request| if request.op.is_write() { pending.take() } else { None });
 }
 
-/// The server neither applies nor answers that write, or anything after it on the same connection.
+/// The server neither applies nor answers the next write, or anything after it on that connection.
 /// The client eventually drops that connection as silent, which is sooner with a short session.
 fn stop_answering_at_next_write(env: &TestEnv) {
     inject_at_next_write(env, Fault::StopAnswering);
@@ -73,6 +73,7 @@ fn a_silent_server_fails_only_the_64_puts_in_flight() {
     });
 }
 
+/// `exact` and `put_again` queues retry a lost put, so they do not need the small window of 64.
 #[test]
 fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     for with_retries in [Queue::exact, Queue::put_again] {
@@ -135,6 +136,9 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     }
 }
 
+/// Submits 100 puts, a plain write, and 10 more puts, and then disconnects. The puts in flight are
+/// lost, and the rest of the 100 succeed on the next connection. The unsent plain write must fail,
+/// because it may depend on a lost put. So must the last 10 puts, which may depend on that write.
 #[test]
 fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
     /// The ways to send a plain write.
@@ -166,13 +170,13 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
                 }
             });
             env.sleep_ms(10).await;
-            let behind = spawn_puts(&env, &queue, 10).await;
+            let after = spawn_puts(&env, &queue, 10).await;
 
             env.drop_connection().await;
 
             assert_eq!(plain_write.await, Some(Error::Lost), "{kind:?}");
             assert_eq!(count_done(before).await, 100 - in_flight, "{kind:?}");
-            assert_eq!(count_done(behind).await, 0, "{kind:?}");
+            assert_eq!(count_done(after).await, 0, "{kind:?}");
             assert_eq!(env.children("/q").len(), 100 - in_flight, "{kind:?}");
             assert_eq!(env.data("/own"), None, "{kind:?}");
         });
@@ -196,6 +200,7 @@ fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
 
 /// Starts puts that the server applies, and cuts the connection before most of their replies.
 async fn spawn_puts_and_lose_replies(env: &TestEnv, puts: usize) -> Spawned<Result<Put, Error>> {
+    // The puts start 1 ms apart, so at this rate their replies pile up undelivered.
     env.limit_replies_per_second(1);
     let mut tasks = Vec::new();
     // Each put has its own `Queue`, so they have only the client in common.
@@ -222,6 +227,8 @@ fn puts_that_were_lost_together_share_one_child_list() {
     });
 }
 
+/// Puts that were lost together share one request for the child list, in which each looks for its
+/// item. The others must get the reply even if the put that sent the request is no longer polled.
 #[test]
 fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
     run(async |env| {
@@ -229,6 +236,7 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
         stop_answering_at_next_write(&env);
         let mut stuck = Box::pin(queue.put(b"stuck"));
         let mut also_lost = Box::pin(queue.put(b"not applied"));
+        // One poll submits both creates. The silent server applies neither.
         assert!(poll_once(zip(&mut stuck, &mut also_lost)).await.is_none());
         env.sleep_ms(1).await;
         // `stuck` requests the child list to look for its item, and is never polled again.
@@ -251,6 +259,7 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
 fn close_counts_the_writes_that_a_lost_connection_fails() {
     run_with_short_session(async |env| {
         prepare_idle_queue(&env).await;
+        // `position` also counts the requests of the setup, so skip those, and then 50 creates.
         let lost_at = env.requests().len() + 50;
         env.set_fault_filter(move |position, _| (position == lost_at).then_some(Fault::Disconnect(Lost::Request)));
         (0..2_000).for_each(|number| env.client.create(&format!("/t/{number}"), b"").send().detach());

@@ -48,11 +48,12 @@ fn record_recipes(script: impl AsyncFnOnce(TestEnv, &Recorder)) {
 /// client, to check that the client never logs while it holds its own lock.
 #[derive(Clone, Default)]
 struct Recorder {
+    /// One line for each event: its level, and then its fields.
     reported: Arc<Mutex<Vec<String>>>,
     /// One line for each span. A span's id is its index plus one, because ids cannot be zero.
     spans: Arc<Mutex<Vec<String>>>,
     client: Arc<Mutex<Option<Client>>>,
-    /// Whether it listens to `zk::recipes` instead of the other targets.
+    /// Whether the recorder listens to `zk::recipes` instead of the other targets.
     is_for_recipes: bool,
 }
 

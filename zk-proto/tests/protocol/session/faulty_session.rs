@@ -99,6 +99,8 @@ struct Link {
 }
 
 impl FaultySession {
+    /// Schedules `faults` in order. `seed` picks their timing, the session timeout and the number
+    /// of servers.
     pub(super) fn new(faults: &[Fault], seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let timeout = MS * u32::try_from(4_000 + rng.below(26_000)).unwrap();
@@ -124,7 +126,7 @@ impl FaultySession {
             link: None,
             timeout_start: Duration::ZERO,
             is_killed: false,
-            // Not every system reports them, so half of the runs do without.
+            // Not every system reports TCP acknowledgements, so half of the runs do without.
             reports_tcp_acks: seed % 2 == 0,
             retransmissions: 3,
         }
@@ -144,12 +146,13 @@ impl FaultySession {
         !self.is_active(Fault::SilentServers) && !self.is_active(Fault::NoNetwork)
     }
 
+    /// Reads the monotonic clock.
     fn now(&self) -> Instant {
         Instant::ORIGIN + (self.wall_time - self.time_suspended)
     }
 
-    /// Runs until the session has lost a connection, and has then reconnected or ended. Returns its
-    /// report.
+    /// Runs until the session has lost a connection, and has then reconnected or ended. Returns the
+    /// report of that loss, or `None` if the run ends first.
     pub(super) fn run(&mut self) -> Option<SessionReport> {
         // Allow ample time to reconnect after the last fault.
         let end = self.periods.last()?.to + 3 * self.timeout;
@@ -303,6 +306,8 @@ impl FaultySession {
         self.link.as_mut().unwrap().is_open = true;
     }
 
+    /// Plays the server: answers each complete frame, which restarts the session timeout. An
+    /// unresponsive server leaves the frames waiting, and one without a leader disconnects.
     fn answer_requests(&mut self, id: LinkId, now: Instant) {
         let is_expired = self.is_expired();
         if !self.is_server_responsive() {

@@ -79,6 +79,7 @@ impl Mechanism for Exchange {
         self.steps += 1;
         match (self.sasl, self.steps) {
             (Sasl::OneWay, _) => Step::SendLast("token".into()),
+            // These two defer their token in step 1, and accept the server's answer in step 2.
             (Sasl::ByApplication, 1) => Step::Deferred,
             (Sasl::Slow, 1) => Step::Deferred,
             (Sasl::ByApplication | Sasl::Slow, _) => Step::Done,

@@ -167,6 +167,7 @@ mod tests {
         ledger.end_call(first);
 
         assert!(ledger.check_nothing_pending().unwrap_err().what.contains("P2: get /b"));
+        // A killed process can never finish its call, so that call must not count as hanging.
         ledger.killed(2);
         assert_eq!(ledger.check_nothing_pending(), Ok(()));
     }

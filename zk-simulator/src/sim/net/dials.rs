@@ -148,6 +148,8 @@ impl Net {
         }
     }
 
+    /// Abandons a dial. If it has already succeeded, closes the new connection. Otherwise, records
+    /// the wait for `longest_dial`.
     pub(super) fn cancel_dial(&mut self, id: u32) {
         match self.dials.remove(&id) {
             Some(Dial { outcome: Some(Ok(connection)), .. }) => self.close_by_client(connection),

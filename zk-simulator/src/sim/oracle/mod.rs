@@ -126,6 +126,7 @@ impl Oracle {
         self.tells_zxid
     }
 
+    /// Records a node that exists before the first transaction.
     pub(crate) fn add_initial_node(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
         let state = NodeState {
             data,
@@ -172,8 +173,8 @@ impl Oracle {
         self.node_at(path, zxid).and_then(|node| node.data.as_deref()).unwrap_or_default()
     }
 
-    /// Returns all states that a node had from one transaction to another. `None` stands for
-    /// absence.
+    /// Returns the state of a node after transaction `from`, and each later state up to and
+    /// including that after `to`. `None` means that the node did not exist.
     pub fn states(&self, path: &str, from: Zxid, to: Zxid) -> Vec<Option<&NodeState>> {
         let Some(states) = self.nodes.get(path) else { return vec![None] };
         let first_later = states.partition_point(|(since, _)| *since <= from);

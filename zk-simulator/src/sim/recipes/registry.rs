@@ -97,7 +97,8 @@ impl<T: Copy> AssumedHolds<T> {
         HoldGuard { assumed_holds: self.clone(), path: path.to_owned() }
     }
 
-    /// Returns the locks or leases whose nodes still exist in `oracle`, the committed tree.
+    /// Returns the locks or leases whose nodes still exist in `oracle`, the committed tree. Once a
+    /// node is deleted, another client may rightly take over before the old holder learns of that.
     pub(super) fn with_existing_node(&self, oracle: &Oracle) -> Vec<T> {
         self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
     }

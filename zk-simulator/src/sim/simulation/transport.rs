@@ -38,6 +38,7 @@ impl Simulation {
             return;
         };
         let has_input = !connection.to_server.arrived.is_empty();
+        // The server gets the bytes that it left unread last time, followed by the new ones.
         let mut input = std::mem::take(&mut connection.unconsumed_input);
         input.unsplit(std::mem::take(&mut connection.to_server.arrived));
         let is_closed_by_client = connection.to_server.closed.is_some();
@@ -80,6 +81,7 @@ impl Simulation {
             self.record_transaction(&transaction)?;
             let ends_session = transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended));
             if ends_session {
+                // If the session has timed out, check that its client is not to blame.
                 self.check_ended_session(transaction.session)?;
             }
         }

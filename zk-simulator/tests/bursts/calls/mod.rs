@@ -81,6 +81,7 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
                 Box::pin(async move { call(&recipe, unique).await.map(drop).map_err(Into::into) })
             })
         };
+        // A row runs `setup` once for each path, and the returned `Call` once for each call.
         let setup: Setup = Arc::new(move |target| {
             Box::pin(async move {
                 let recipe = Rc::new(open(target).await?);

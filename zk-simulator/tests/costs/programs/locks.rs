@@ -22,7 +22,7 @@ pub(super) fn total_repetitions(run: &Run) -> usize {
 }
 
 /// Runs `action` four times on each of eight concurrent clients, and passes it the client's index.
-/// Measures the time until all have finished.
+/// The run's scale multiplies the number of clients. Measures the time until all have finished.
 pub(super) async fn repeat_on_contenders(run: &Run, action: impl AsyncFn(&Client, usize) -> Fallible) -> Fallible {
     let clients = run.connect_clients(CONTENDERS).await?;
     run.start_measuring_with_fault_at_ms(MID_CONTENTION_MS).await;
@@ -95,6 +95,7 @@ pub(super) async fn fenced_writes(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let guard = Lock::new(client, "/lock")?.acquire().await?;
         let token = guard.fencing_token().to_string();
+        // `measure_call` counts a failed write as a cost, and lets the program continue.
         run.measure_call(guard.transaction().set_data("/token", token.as_bytes(), None)).await;
         Ok(guard.release().await?)
     })

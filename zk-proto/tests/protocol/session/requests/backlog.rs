@@ -16,6 +16,8 @@ use zk_proto::{
 
 use crate::session::support::*;
 
+/// A lost link must not fail a read that was never sent. The test loses three links: while dialing,
+/// during the handshake, and when connected.
 #[test]
 fn queued_requests_survive_lost_links_and_keep_their_order() {
     let mut pair = Pair::new(default_config());
@@ -24,6 +26,8 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     pair.submit(&GetData::new("/2"), '2');
     pair.disconnect();
     pair.submit(&GetData::new("/3"), '3');
+    // The connect request gets no answer. `reconnect` cuts that link, and completes a new
+    // handshake.
     pair.start_handshake();
     pair.reconnect();
     // This one also stays queued: the pair transmits only when the test flushes or takes requests.
@@ -49,6 +53,7 @@ fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
         let mut pair = Pair::connected();
         pair.submit(&GetData::new("/1"), '1');
         pair.submit(&SetData { path: "/2", data: Default::default(), version: Version::Any }, '2');
+        // Puts requests 1 and 2 in flight. Request 3 stays queued, so it must survive.
         pair.flush();
         pair.submit(&GetData::new("/3"), '3');
 
@@ -84,6 +89,7 @@ fn backlog_requests_limits_the_queue() {
     withdraw(&mut pair, ids[0]);
     pair.submit(&GetData::new("/a"), '4');
     assert_full(&mut pair);
+    // `take_requests` transmits the queue. Requests in flight do not count towards this limit.
     assert_eq!(pair.take_requests().len(), 3);
     pair.submit(&GetData::new("/a"), '5');
     assert_eq!(pair.session().backlog_len(), 1);
@@ -223,6 +229,8 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
     assert_eq!(pair.take_requests().len(), 60);
 }
 
+/// The session never connects, so each small read stays queued. It must not keep alive the memory
+/// of the large, withdrawn write before it.
 #[test]
 fn withdrawn_requests_hold_no_memory() {
     let mut session: Session<u32> = Session::new(default_config(), [1; 32]);
@@ -260,6 +268,7 @@ fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
     assert!(measured.bytes_current < 40_000, "{} bytes kept of {}", measured.bytes_current, measured.bytes_max);
 }
 
+/// Bytes left over from a half-encoded request would corrupt the frames after it.
 #[test]
 fn a_request_that_panics_while_it_is_written_leaves_nothing() {
     struct PanicsWhileEncoded;

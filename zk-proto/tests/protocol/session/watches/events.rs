@@ -11,6 +11,8 @@ use zk_proto::record::{ReplyHeader, WatcherEvent};
 use super::{persistent, recursive};
 use crate::session::support::*;
 
+/// Each case answers a request, and then reports the deletion of `/a`. An event proves that the
+/// watch was set. Only a persistent watch remains after it has fired.
 #[test]
 fn a_watch_is_set_on_success_and_by_exists_on_a_missing_node() {
     assert_eq!(delete_after_reply(&GetData::new("/a"), ErrorCode::Ok), Outcome { events: 1, watches_left: 0 });
@@ -126,6 +128,8 @@ fn a_recursive_watch_on_the_root_gets_every_event() {
     assert_eq!(pair.take_events(), ["w: NodeDeleted /a/b", "w: NodeDataChanged /"]);
 }
 
+/// An event does not say which watch caused it. The server sends this one for the child watch, and
+/// the session must not also pass it to the recursive watch "w", although that covers the path.
 #[test]
 fn a_recursive_watch_does_not_get_children_changed_events() {
     let mut pair = Pair::connected();
@@ -145,6 +149,7 @@ fn an_event_has_a_transaction_id_if_the_server_sends_one() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &persistent("/a"));
 
+    // Servers before 3.9 send -1 in place of the zxid.
     for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", on_wire));
         let Some(Event::Watch { event, .. }) = pair.next_event() else { panic!("a watch fired") };
@@ -156,12 +161,15 @@ fn an_event_has_a_transaction_id_if_the_server_sends_one() {
 fn unknown_events_are_ignored() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &persistent("/a"));
+    // The xid -1 marks a watch event.
     let header = ReplyHeader { xid: -1, ..ReplyHeader::default() };
     let frame_of = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
 
+    // Event types that report no change of a node.
     for kind in [EventType::None, EventType::DataWatchRemoved, EventType::Unknown(99)] {
         pair.deliver(&event_frame(kind, "/a", 7));
     }
+    // An unwatched path, a null path, and malformed paths.
     pair.deliver(&event_frame(EventType::NodeCreated, "/nobody/watches", 7));
     pair.deliver(&frame_of(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
     for path in ["", "a", "//", "/a/", "/a//b"] {
@@ -178,6 +186,7 @@ fn unknown_events_are_ignored() {
 fn watches_above_the_limit_are_refused() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.watches = 2));
     set_watch(&mut pair, &GetData::new("/a"));
+    // The request for the second watch stays in the send queue.
     let (request, _) = pair.watch_with(&GetData::new("/b"), 'b', "w", Default::default());
 
     let new_watch_is_refused = |pair: &mut Pair| {

@@ -3,7 +3,8 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server. A *link* is one
 //! connection. The tests tag each request and watch, and `take_events` prints that tag first, as in
-//! `w: NodeDataChanged /a`.
+//! `w: NodeDataChanged /a`. `set_watch` also answers its request, so the server has the watch;
+//! `pair.watch` only queues the request. `unwatch` returns the tag if the watch still existed.
 
 use super::Release::{self, Before3_9, Since3_9};
 use super::{EVENT_ZXID, NO_ZXID, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
@@ -27,6 +28,8 @@ fn the_last_watcher_to_leave_removes_the_servers_watch() {
     assert_eq!(unwatch(&mut pair, second), None, "it is gone");
 }
 
+/// A throttled removal leaves its watch on the server, so it needs a retry. Retrying all removals
+/// at once would add load to a server that is already overloaded.
 #[test]
 fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
     let mut pair = Pair::connected();
@@ -66,6 +69,8 @@ fn since_3_9_a_throttled_removal_names_its_type_to_spare_a_new_watch() {
     assert_eq!(pair.take_events(), ["new: NodeDataChanged /a"]);
 }
 
+/// Before 3.9, a server cannot remove a recursive watch and keep a data watch on the same path. An
+/// early retry would make the watch "new" miss its event.
 #[test]
 fn before_3_9_a_throttled_removal_waits_until_a_new_watch_has_fired() {
     let mut pair = with_new_watch_after_throttled_removal(Before3_9);
@@ -130,6 +135,7 @@ fn a_watch_that_was_set_again_after_a_reconnect_is_removed_like_any_other() {
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
+/// Servers keep watches per connection, so a disconnect completes every pending removal.
 #[test]
 fn a_removal_is_not_resent_after_a_reconnect() {
     let mut pair = Pair::connected();
@@ -146,6 +152,8 @@ fn a_removal_is_not_resent_after_a_reconnect() {
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed"]);
 }
 
+/// The server keeps one data watch on `/a` for both "old" and "new". A removal for "old" would
+/// arrive after the read that sets "new", and so remove the watch that "new" needs.
 #[test]
 fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_removed() {
     let mut pair = Pair::connected();
@@ -221,13 +229,14 @@ fn a_refused_removal_is_ignored() {
     }
 }
 
+/// If a renewed session reused watch ids, a late `unwatch` would remove an unrelated watch.
 #[test]
 fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
     let mut pair = Pair::connected();
     let old = set_watch(&mut pair, &GetData::new("/a"), "old");
     pair.expire();
     assert!(pair.with_session(|session| session.renew()));
-    // Any id other than that of the expired session would do.
+    // Any session id other than that of the expired session would do.
     pair.connect(&Handshake { session: 0x5E56, ..Handshake::default() });
     pair.take_events();
     set_watch(&mut pair, &GetData::new("/b"), "new");

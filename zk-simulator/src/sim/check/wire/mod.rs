@@ -93,7 +93,8 @@ struct ConnectionChecker {
     has_sent_application_request: bool,
     /// The last zxid that the client claimed to have seen, in its connect request.
     connect_request_zxid: Zxid,
-    /// The lowest zxid from which `setWatches` may restore watches on this connection.
+    /// The lowest zxid that `setWatches` may carry on this connection. The server reports the
+    /// changes after that zxid, so a lower one could repeat events.
     min_set_watches_zxid: Zxid,
     /// The last transaction that the process has seen on read-only servers. A session that began on
     /// such a server cannot be resumed elsewhere. The client then asks for a new one, but may keep
@@ -145,7 +146,8 @@ impl ConnectionChecker {
         }
     }
 
-    /// Once a process has presented credentials, it must present them first on each new connection.
+    /// Checks that a process presents all its earlier credentials before any application request.
+    /// Servers keep credentials per connection, so an earlier request could fail with `NoAuth`.
     fn check_and_record_credentials(&self, clients: &mut ClientRecords) -> Result<(), Violation> {
         if self.has_sent_application_request && !self.required_credentials.is_subset(&self.credentials) {
             return Err(self.violation("writes a request before all of its credentials"));
@@ -281,8 +283,9 @@ impl WireChecker {
             self.clients.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {
-            // The checker cannot see whether the client has more watches to restore. It assumes so
-            // unless the connection was idle, and the server has not throttled `setWatches`.
+            // The checker cannot see whether the client had more watches to restore. It assumes so
+            // if the connection was busy or `setWatches` was throttled. The next connection may
+            // then restore watches from the same zxid.
             if connection.is_busy(now) || self.clients.throttled_set_watches.contains(&connection.process) {
                 self.clients.interrupted_set_watches.insert(connection.process, connection.min_set_watches_zxid);
             } else {

@@ -149,8 +149,9 @@ impl Harness {
         xid
     }
 
-    /// Sends a request, and returns all frames up to its reply, which is the last. Returns nothing
-    /// if no reply comes.
+    /// Sends a request, and advances the clock until the reply. Returns all frames up to that
+    /// reply, which is the last. Returns nothing if the connection closes or `REPLY_TIMEOUT` passes
+    /// first.
     fn exchange<T: Jute>(&mut self, endpoint: Endpoint, op: OpCode, request: &T) -> Vec<Frame> {
         let sent_xid = self.send(endpoint, op, request);
         // A ping is always answered with the reserved xid -2.

@@ -121,6 +121,8 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
         let cache = builder.without_data().start();
         let expected = ["/root", "/root/a/b", "/root/a/b/c", "/root/closed"];
         assert_eq!(paths(&with_timeout(cache.synced()).await.unwrap()), expected);
+        // The cache must ignore the first two writes. The third gives the test a change to wait
+        // for.
         other.create("/root/closed/y", b"").await.unwrap();
         other.set_data("/root/a", b"").await.unwrap();
         other.create("/root/a/d", b"seen").await.unwrap();
@@ -131,11 +133,13 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
         let seen = view.get("/root/a/d").unwrap();
         assert_eq!(seen.data.len(), 0, "only the Stat is cached");
         assert_eq!(seen.stat.data_length, 4, "only the Stat is cached");
+        // Restore the tree for the next builder.
         other.delete("/root/a/d").await.unwrap();
         other.delete("/root/closed/y").await.unwrap();
     }
 }
 
+/// `context.client()` has the scenario's chroot, so `/` is that node rather than the server's root.
 pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
     let client = context.client().await;
     for builder in builders_for_both_watch_kinds(&client, "/") {
@@ -190,6 +194,8 @@ fn matches_model(view: &CacheView, model: &BTreeMap<String, String>) -> bool {
     nodes.eq(model.clone())
 }
 
+/// Applies events to `replay` until it equals `view`. Times out if an event that it needs is
+/// missing.
 async fn replay_events_up_to(view: &CacheView, events: &mut CacheEvents, replay: &mut ReplayedTree) {
     while !replay.iter().map(|(path, node)| (&**path, node)).eq(view.iter()) {
         apply_event(replay, with_timeout(events.next()).await.unwrap());
@@ -287,6 +293,8 @@ async fn assert_cache_follows_tree(context: &TestContext, server: &TestServer) {
     assert_eq!(client.session(), session);
 }
 
+/// A cache must read only the new child. Listing or rereading the siblings would make the cost of
+/// each change grow with their number.
 pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
     for count in [200, 2_000] {
         let (_server, client) = context.test_server_and_client().await;
