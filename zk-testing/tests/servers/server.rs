@@ -49,6 +49,7 @@ fn a_paused_server_is_silent_until_it_is_resumed() -> io::Result<()> {
     let server = Server::start()?;
     server.pause()?;
 
+    // `pause` sends `SIGSTOP`. The kernel still accepts the connection and buffers the command.
     let mut stream = TcpStream::connect(server.address())?;
     stream.set_read_timeout(Some(Duration::from_millis(300)))?;
     stream.write_all(b"ruok")?;
@@ -124,6 +125,8 @@ fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
     Ok(())
 }
 
+/// A killed test process runs no destructor. The watchdog process that starts with each server must
+/// then kill the server and remove its files.
 #[test]
 fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
     if skip::without_server() {
@@ -139,6 +142,8 @@ fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
     Ok(())
 }
 
+/// The shared server lives in a static, which Rust never drops. So even after a normal exit, the
+/// server's watchdog process has to clean up.
 #[test]
 fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
     if skip::without_server() {

@@ -24,7 +24,8 @@ impl Damage {
         matches!(self, Self::Overwrite(_))
     }
 
-    /// Returns false if the recipe has no such node.
+    /// Damages the nodes from a new client, and gives the recipe 12 s to react. Returns false,
+    /// without damaging anything, if the index is past the recipe's last node.
     async fn apply(self, env: &TestEnv) -> bool {
         // Events of one transaction may reach a client one by one.
         env.deliver_frames_singly();
@@ -124,6 +125,7 @@ async fn check_watching(env: &TestEnv, recipe: &Watching, damage: Damage) -> boo
     node_existed
 }
 
+/// Checks that the recipe restores its node with its own data, and leaves no duplicate node.
 async fn check_node_is_kept(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>, damage: Damage) -> bool {
     let keeper = keep(&env.client);
     env.expect_kept_node(&*keeper).await;
@@ -132,6 +134,8 @@ async fn check_node_is_kept(env: &TestEnv, keep: fn(&Client) -> Box<dyn Keeper>,
     node_existed
 }
 
+/// Checks that the damage does not leave a waiter blocked forever. A deletion may release the
+/// waiter before `unblock` does, but overwritten data must not.
 async fn check_waiter_is_released(env: &TestEnv, recipe: &Waiting, damage: Damage) -> bool {
     (recipe.block)(&env.other_client).await.unwrap();
     let waiter = env.expect_blocked(env.spawn((recipe.wait)(&env.client))).await;
@@ -144,6 +148,8 @@ async fn check_waiter_is_released(env: &TestEnv, recipe: &Waiting, damage: Damag
     node_existed
 }
 
+/// Checks that a handle still works after a node from its first call was deleted. After an
+/// overwrite, the second call may fail, but must not hang.
 async fn check_next_call_succeeds(env: &TestEnv, new: fn(&Client) -> Calls, damage: Damage) -> bool {
     let call = new(&env.client);
     call().await.unwrap();

@@ -81,8 +81,8 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
     });
 }
 
-/// Runs `end_guard` while the holder is offline, after which another client must get the lock. Then
-/// asserts that waiting behind that client logs no warning.
+/// Checks that an old guard causes no warning once its node is deleted, because it blocks no
+/// acquire any more. `end_guard` runs while the holder is offline, and must lead to that deletion.
 fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<LockGuard>)) {
     record_recipes(async |env, recorder| {
         let lock = Lock::new(&env.client, "/a").unwrap();
@@ -94,6 +94,7 @@ fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<Loc
         env.sleep_ms(1).await;
         env.while_disconnected(end_guard(&env, &mut held)).await;
 
+        // The client reconnects and the rival gets the lock, so this call waits for the rival.
         let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
 
         assert!(waited.is_none());
@@ -139,6 +140,8 @@ fn late_work_warning(guard: &LockGuard) -> String {
     format!("WARN `run` cannot stop its work: it blocks, or is not polled path=\"/app{}\"", guard.path())
 }
 
+/// `run` drops its work when the guard is lost, but can do so only when polled. If it is not polled
+/// within the grace period, each lost guard must log one warning.
 #[test]
 fn work_that_outlives_its_guard_is_traced() {
     for is_polled in [true, false] {
@@ -150,6 +153,7 @@ fn work_that_outlives_its_guard_is_traced() {
             // Other work that has ended does not hide the work that continues.
             lock.run(env.sleep_ms(1)).await.unwrap();
 
+            // Deleting their nodes loses `/a` and `/c`. `/b` stays held, and must log no warning.
             let lost = [&lock, locks.get("/c").unwrap()];
             for guard in lost {
                 env.client.delete(guard.path()).await.unwrap();

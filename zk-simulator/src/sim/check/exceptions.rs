@@ -136,12 +136,15 @@ mod tests {
         for root in ["/a", "/a/b", "/a/b/c"] {
             assert!(log.has_refused(&scope(1, root, 10), ErrorCode::NoAuth), "{root}");
         }
+        // Another client, an unrelated node, and a call that began after the refusal.
         for other in [scope(2, "/a/b", 10), scope(1, "/a/bc", 10), scope(1, "/a/b", 11)] {
             assert!(!log.has_refused(&other, ErrorCode::NoAuth), "{other:?}");
         }
         assert!(!log.has_refused(&scope(1, "/a/b", 10), ErrorCode::QuotaExceeded));
     }
 
+    /// A late write needs an unanswered handshake of the same session, between the call's start and
+    /// the refusal. Accepting any other would hide a recipe that needlessly reports `Unknown`.
     #[test]
     fn an_unknown_outcome_needs_an_unanswered_handshake_before_the_refusal() {
         struct Case {

@@ -179,8 +179,8 @@ impl Task {
         self.check_result(&scope, call.await)
     }
 
-    /// Waits for a call that must return before the run is at rest. Returns whether it has
-    /// succeeded, and counts that.
+    /// Like `checked_call`, but the call is reported as hung if it is still pending at rest.
+    /// Returns whether the call succeeded, and increments `counter` if so.
     pub(super) async fn call_and_count(
         &self,
         roots: &[&str],
@@ -192,7 +192,8 @@ impl Task {
         self.count_if(self.checked_call(roots, call).await.is_some(), counter)
     }
 
-    /// Drops a future after a random number of polls and returns `None`, unless it ends before.
+    /// Polls `future` a random number of times, fewer than `max_polls`. Returns its output, or
+    /// drops it and returns `None` if it is still pending.
     pub(super) async fn cancel_within_polls<T>(&self, max_polls: usize, future: impl Future<Output = T>) -> Option<T> {
         cancel_after_polls(future, self.below(max_polls)).await
     }
@@ -225,7 +226,8 @@ impl Task {
         }
     }
 
-    /// Creates empty nodes, unless another client has.
+    /// Tries once to create each node. Ignores all errors, such as `NodeExists` if another client
+    /// was first.
     pub(super) async fn create_empty_nodes(&self, paths: &[&str]) {
         for path in paths {
             _ = self.client.create(path, b"").await;

@@ -127,6 +127,7 @@ impl StallDetector {
     fn escalate(&mut self, recording: &Recording) {
         let real_time = self.stall.real_time;
         let cpu_time = self.thread_cpu_time().saturating_sub(self.stall.cpu_time_at_start);
+        // Where CPU time cannot be measured, it stays zero and only the real-time limit applies.
         let has_reached = |limit: Duration| cpu_time >= limit || real_time >= limit * REAL_TIME_FACTOR;
         if has_reached(self.cpu_limit * 2) {
             print_report(recording, real_time, "it cannot be stopped, so the process exits");

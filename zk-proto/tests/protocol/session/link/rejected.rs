@@ -60,6 +60,8 @@ fn one_server_that_is_not_behind_keeps_the_session() {
     }
 }
 
+/// A new session's last zxid is 0, so no server can be behind it, not even one that reports
+/// `BEHIND`.
 #[test]
 fn a_session_that_has_seen_nothing_is_never_rejected() {
     let mut pair = Pair::new(default_config());
@@ -84,6 +86,8 @@ fn any_handshake_response_postpones_the_rejection() {
     }
 }
 
+/// A failed dial is no sign that a server is behind, so it must not cause a probe. The test never
+/// opens a link, which makes each `disconnect` a failed dial.
 #[test]
 fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
     let mut pair = ahead_of_servers("a,b");
@@ -121,6 +125,8 @@ fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after()
     }
 }
 
+/// Probe results must not carry over to a new server list. If the old server that is behind still
+/// counted, the session would end after probing only one of the two new servers.
 #[test]
 fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     let mut pair = ahead_of_servers("a,b,c");

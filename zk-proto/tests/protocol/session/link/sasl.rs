@@ -88,6 +88,8 @@ fn a_deferred_step_is_reported_and_answered_later() {
     assert_eq!(pair.take_events(), ["Connected new"]);
 }
 
+/// Each connection has its own SASL exchange. A late answer to an earlier connection's challenge
+/// must neither send its token on the new connection nor end the session.
 #[test]
 fn the_answer_for_an_old_link_is_ignored() {
     let mut pair = after_first_sasl_step(&[Step::Deferred]);
@@ -250,6 +252,8 @@ fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it()
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
 }
 
+/// Three disconnects after a token count as a wrong password, unless a login succeeds in between.
+/// Otherwise, unrelated network failures would add up and end a long-lived session.
 #[test]
 fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
@@ -379,6 +383,8 @@ pub(super) fn with_sasl(steps: &[Step]) -> Config {
     config_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
+/// A mechanism that returns its steps in order, whatever the server sends. It starts from the first
+/// step on each connection.
 #[derive(Clone)]
 struct Script(Vec<Step>);
 

@@ -111,6 +111,8 @@ fn an_error_with_a_body_or_an_unknown_code_fails_its_request_alone() {
     }
 }
 
+/// Callers match results to operations by position. So decoding must fail if the results differ
+/// from the request in number or type. Each case tests one `multi` and one `multiRead`.
 #[test]
 fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     use OpCode::{Check, Delete, Error, GetChildren};
@@ -178,6 +180,8 @@ fn a_body_that_cannot_be_read_is_an_error_of_its_caller_alone() {
     assert_eq!(decoded.data.as_deref(), Some(&b"fine"[..]));
 }
 
+/// `last_zxid` tells the next server which changes the client has seen. If it advanced too early,
+/// that server would omit watch events that the client has missed.
 #[test]
 fn only_replies_to_callers_advance_last_zxid() {
     let mut pair = Pair::connected();
@@ -224,7 +228,7 @@ fn a_header_that_cannot_be_read_leaves_last_zxid_unchanged() {
     let sent = pair.send_read("/a", 'a');
     let whole = reply(sent.xid, 0x999, ErrorCode::Ok, &[]);
 
-    // Only 11 of the 16 header bytes, taken from behind the length field.
+    // Only 11 of the 16 header bytes, which start after the 4-byte length field.
     pair.deliver(&frame(&whole[4..15]));
 
     assert_eq!(pair.session().last_zxid(), Zxid(0));

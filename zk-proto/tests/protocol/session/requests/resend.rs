@@ -111,6 +111,7 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
 #[test]
 fn withdrawing_a_read_that_awaits_its_resend_returns_no_tag() {
     let mut pair = Pair::connected();
+    // `flush` sends the read. The disconnect then puts it back into the send queue.
     let id = pair.submit_with(&GetData::new("/1"), '1', with_resend()).unwrap();
     pair.flush();
     pair.disconnect();
@@ -125,6 +126,7 @@ fn expiry_fails_a_read_that_awaits_its_resend_and_frees_its_bytes() {
     pair.submit_with(&GetData::new(&path), '1', with_resend()).unwrap();
     pair.flush();
 
+    // Drops the connection, and answers the next handshake with "session expired".
     pair.expire();
 
     let reported = ["Suspended(Hangup)", "1: Ended { end: Expired, sent: Perhaps }", "Ended(Expired)"];
@@ -152,6 +154,9 @@ fn a_read_is_not_sent_again_in_another_session() {
     assert_eq!(pair.take_request().path(), "/2", "an unsent read moves to the new session");
 }
 
+/// A read that breaks every connection must not be resent forever, nor make other reads fail. The
+/// session cannot tell which read is at fault, so it isolates them. Here the test drops each
+/// connection on which it receives `/fatal`: 2 + 4 + 1 = 7 in all.
 #[test]
 fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     let mut pair = Pair::connected();

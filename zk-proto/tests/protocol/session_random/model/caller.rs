@@ -53,6 +53,7 @@ impl RandomRun {
         }
     }
 
+    /// Draws a request's options. `root` replaces the session's chroot for that request.
     fn options(&mut self, is_read: bool) -> SubmitOptions {
         let root = self.rng.once_in(4).then(|| Chroot::new("/app").expect("a path"));
         let timeout = self.rng.once_in(4).then(|| Duration::from_millis(self.rng.below(5000) as u64));
@@ -109,6 +110,8 @@ impl RandomRun {
                 assert_eq!(withdrawn, tag);
                 self.ledger.on_withdraw(tag);
             } else {
+                // The request still gets its result. The ledger must know that a `Lost` may come
+                // from this withdrawal instead of a disconnect.
                 self.ledger.withdrawn_too_late.insert(tag);
             }
         }

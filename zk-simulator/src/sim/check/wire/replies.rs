@@ -125,6 +125,8 @@ impl ConnectionChecker {
         Ok(())
     }
 
+    /// Matches a reply to its request, and records any injected refusal. Then checks the reply's
+    /// zxid against earlier replies, and its contents against the committed history.
     fn check_reply_to_request(
         &mut self,
         session: SessionId,
@@ -169,7 +171,8 @@ impl ConnectionChecker {
         reply.check_consistency(input).map_err(|what| self.violation(what))
     }
 
-    /// Checks that a session's zxids do not decrease, and records the latest.
+    /// Checks that the zxids in a session's replies never decrease, even across connections, and
+    /// records the highest. A decrease would show the client older state than it has already seen.
     fn check_zxid_order(
         &self,
         session: SessionId,

@@ -149,6 +149,7 @@ impl Worker<Locks> {
     /// node again. It must learn of the deletion from its watches.
     async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
         _ = self.client.sync(lock_path).await;
+        // The next waiter has the oldest node apart from the holder's.
         let next = self.oracle(|oracle| {
             let waiters = oracle.children(lock_path).filter(|node| *node != guard.path());
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
@@ -254,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_node_blocks_if_it_is_older_than_the_holder_and_outlasts_it() {
-        // In a history, `+` creates a node and `-` deletes it.
+        // Each row has a history and the expected blocker of the latest `/own`. In a history, `+`
+        // creates a node and `-` deletes it.
         let table = [
             ("+/a +/own", Some("/a")),
             ("+/a +/own -/own -/a", Some("/a")),

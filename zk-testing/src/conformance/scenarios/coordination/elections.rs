@@ -166,8 +166,8 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     assert_eq!(with_timeout(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
     assert!(is_dropped.load(Ordering::Acquire));
 
-    // The candidate re-enters the election by itself. When the work is dropped, it gives up its new
-    // term.
+    // The candidate re-enters the election by itself and wins a second term. Dropping the `lead`
+    // future gives up that term.
     let second = wait_for_term(&candidate).await;
     let mut leading = Box::pin(candidate.lead(|_| pending::<()>()));
     assert!(poll_once(leading.as_mut()).is_pending());
@@ -193,6 +193,8 @@ pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
 
     operator.delete(term.path()).await.unwrap();
 
+    // A term's transaction also checks that the leader's node exists. `NoNode` refers to that node,
+    // not to `/guarded`.
     let refused = candidate.transaction(&term).set_data("/guarded", b"not mine", None).await;
     assert_eq!(error_code(refused), ErrorCode::NoNode);
     // `proclaim` sets the data of the leader's node.
@@ -261,6 +263,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
         for _ in 0..2 {
             assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
         }
+        // Ends the term. The only candidate re-enters with a new node, and wins the next term.
         candidate.relinquish(&term);
         term
     };

@@ -62,6 +62,9 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
     assert_eq!(child_names(&other, "/up/here").await, [""; 0]);
 }
 
+/// A recipe that is dropped before the reply to its create must still delete its node. Here a
+/// second recipe has the same prefix and session, so a search by those alone could delete the wrong
+/// node.
 pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node(context: TestContext) {
     let line = context.line();
     let other = context.client().await;
@@ -103,6 +106,7 @@ pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(c
     // The number must survive more than one expiry.
     for _ in 0..3 {
         line.expire(&client).await;
+        // The client is still offline. The recipe must use this data when it recreates the node.
         kept[0].set_data(b"newer");
         line.mend();
         for (kept, before) in kept.iter().zip(&mut before) {
@@ -231,6 +235,7 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
     let are_child_events = |events: Vec<(WatchedEventKind, String)>| {
         events.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
     };
+    // Creating `touch` may have caused a child event. A refresh must cause no data event.
     assert!(are_child_events(events_so_far(&mut node)));
 
     // Without `touch`, the server may delete the node too. The recipe must create `touch` again,

@@ -138,6 +138,7 @@ pub async fn ephemeral_nodes_are_listed_by_path_prefix(context: TestContext) {
         paths
     };
 
+    // The prefix is compared as a string, not by path segment, so `/a` also matches `/ab`.
     assert_eq!(list("/a").await, ["/a/1", "/a/2", "/ab"]);
     assert_eq!(list("/a/").await, ["/a/1", "/a/2"]);
     assert_eq!(list("/").await, ["/a/1", "/a/2", "/ab", "/b/1"]);
@@ -151,6 +152,7 @@ pub async fn access_control_lists_are_read_and_replaced_under_their_own_version(
     assert_eq!(acl, Acl::open());
     assert_eq!(stat.aversion, 0);
 
+    // `ADMIN` allows further ACL changes. Writing data and creating children are forbidden.
     let guarded = [Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone")];
     assert_eq!(client.set_acl("/node", &guarded).version(0).await.unwrap().aversion, 1);
     assert_eq!(error_code(client.set_acl("/node", &guarded).version(0).await), ErrorCode::BadVersion);

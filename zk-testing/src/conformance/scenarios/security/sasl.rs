@@ -96,6 +96,8 @@ pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext
     assert_eq!(error, AuthFailure::NoToken.into());
 }
 
+/// Authentication belongs to a connection, so the client must log in again after each reconnect.
+/// This server ends the session if a request such as `setWatches` or a resent read comes first.
 pub async fn every_connection_is_authenticated_before_credentials_watches_and_requests(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let proxy = context.proxy_to(server.address());
@@ -108,6 +110,8 @@ pub async fn every_connection_is_authenticated_before_credentials_watches_and_re
 
     for _ in 0..3 {
         let (_, _, mut watcher) = client.get_data("/mine").watch().await.unwrap();
+        // Breaks the connection. On the next one, the client has a watch to restore and a read to
+        // send, both for a node that only bob may read.
         proxy.cut();
         let read = with_timeout(client.get_data("/mine").resend()).await;
         assert!(read.is_ok(), "{read:?}");

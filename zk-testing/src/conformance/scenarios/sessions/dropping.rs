@@ -109,6 +109,8 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     baseline.wait_until_restored().await;
 }
 
+/// Without a connection, the client cannot send `closeSession`. It must end anyway, and leave the
+/// session to expire, which the timeout of 1 s makes quick.
 pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: TestContext) {
     let server = context.server();
     let baseline = Baseline::new(&context, &server);
@@ -131,6 +133,8 @@ pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: Te
     wait_until(|| proxy.connections() == 0).await;
 }
 
+/// The server may already have created a session when `connect` is cancelled. A client that only
+/// closed its socket would leave that session open for 60 s, and the final wait would time out.
 pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: TestContext) {
     let server = context.server();
     let servers = server.connect_string();
