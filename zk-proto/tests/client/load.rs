@@ -76,6 +76,8 @@ fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     });
 }
 
+/// The requests that keep a lock valid must bypass the send queue. Otherwise the holder's own
+/// backlog would make it lose the lock.
 #[test]
 fn a_holders_sync_and_check_overtake_a_full_send_queue() {
     let mut limits = zk_proto::Limits::default();
@@ -86,6 +88,7 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
             env.limit_replies_per_second(100);
             let read = |client: Client| env.spawn(async move { client.get_data("/").await });
+            // Twice as many reads as the send queue holds. The excess callers wait for room.
             let _reads = Vec::from_iter((0..4_000).map(|_| read(env.client.clone())));
 
             // After a reconnect, the holder checks its node. 1.5 s suffice for the reconnect and
@@ -163,6 +166,7 @@ fn a_walk_times_out_only_when_replies_stop() {
 
         env.cut_network();
 
+        // No more replies arrive, so the walk must yield an error after exactly one timeout.
         let took = timed(&env, async { while walk.next().await.unwrap().is_ok() {} }).await;
         assert_eq!(took, SECOND);
     });
@@ -295,6 +299,7 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
 #[test]
 fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
     run(async |env| {
+        // Leaves only `CREATE` on the root, so padding that checked `/` would be refused.
         env.other_client.set_acl("/", &["world:anyone:c".parse().unwrap()]).await.unwrap();
 
         let mut writes =
@@ -420,6 +425,7 @@ fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
 
                 write.await.unwrap();
                 assert!(env.ephemerals().is_empty());
+                // Replies come in order, so the last read stands for all of them.
                 assert_eq!(reads.pop().unwrap().await.is_ok(), are_all_answered);
             });
         }

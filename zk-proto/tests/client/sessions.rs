@@ -45,6 +45,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut states = client.states();
     expect_ready(states.next());
     let chrooted = client.chroot("/below").unwrap();
+    // `start` runs the driver, so this request is sent. The server never answers it.
     let mut sent = server.start(client.get_data("/sent").resend());
     server.disconnect();
     let mut unsent = ManualTask::pending(client.get_data("/unsent"));
@@ -90,6 +91,8 @@ fn accepted_credentials_complete_their_request() {
     assert_eq!(added.result(), Ok(()));
 }
 
+/// By default, a client replaces an expired session. But if the connection breaks before the reply
+/// to `closeSession`, the client must stop for good.
 #[test]
 fn a_session_that_is_being_closed_is_not_renewed() {
     let (mut server, client) = ScriptedServer::connected();
@@ -98,6 +101,7 @@ fn a_session_that_is_being_closed_is_not_renewed() {
     server.disconnect();
     server.run_until_idle();
 
+    // `result` panics unless `close` has completed. `Wants::Nothing` means that the driver is done.
     closed.result();
     assert!(matches!(server.driver.wants(), Wants::Nothing(_)));
 }
@@ -178,10 +182,12 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     // Two servers refuse the connection. The third is still silent at the connect timeout.
     while refused.len() < 2 {
         driver.handle_timeout(time);
+        // `Wants::Link` asks the event loop, here the test, to dial a server.
         if let Wants::Link { id, server } = driver.wants() {
             driver.handle_failure(id, &format_args!("connection refused by {server}"), time);
             refused.push(server);
         }
+        // Jump to the driver's next timer.
         time = driver.poll_timeout().unwrap().max(time);
     }
     // Start the third attempt, and then pass the connect timeout of 5 s.
@@ -209,6 +215,7 @@ fn a_change_to_one_client_does_not_affect_others_of_the_same_builder() {
     one.add_auth(AuthInfo::digest("user", "pass-word")).detach();
     changed.run_until_idle();
     changed.answer(&EmptyRecord);
+    // The builder's only server is `h1`. The new list lacks it, so `one` has to move.
     one.set_servers("other".parse().unwrap());
     changed.run_until_idle();
     other.connect(SESSION);
@@ -301,6 +308,8 @@ fn a_driver_that_is_dropped_or_panics_is_the_cause() {
     }
 }
 
+/// Dropping the driver normally counts as a lost session. It must not if the program has already
+/// ended the client on purpose.
 #[test]
 fn a_client_that_was_detached_or_closed_has_lost_nothing() {
     let (server, detached) = ScriptedServer::connected();
@@ -309,6 +318,7 @@ fn a_client_that_was_detached_or_closed_has_lost_nothing() {
     // Closing starts with the call, even if its future is never polled.
     drop(closed.close());
 
+    // Each `ScriptedServer` owns its client's driver.
     drop((server, other_server));
 
     assert_eq!(detached.last_loss(), None);

@@ -80,8 +80,8 @@ impl Row {
         Ok(())
     }
 
-    /// Runs and prints a pair of bursts. With `has_stall`, the server stalls when the calls start,
-    /// and again when half of them have returned.
+    /// Runs and prints a pair of bursts. With `has_stall`, the server reads nothing for 4 s when
+    /// the calls start, and again when half of them have returned.
     fn measure(&self, size: Size, has_stall: bool) -> Fallible<Growth> {
         let calls = size.calls;
         let cost = |calls| Burst { calls, paths: self.paths, has_stall }.measure(self.setup.clone());

@@ -92,9 +92,9 @@ fn cluster_with_large_buffers() -> Cluster {
     Cluster::from_builder(TestServer::builder().jute_max_buffer(8 << 20)).unwrap()
 }
 
-/// Returns a client that batches reads, and has already sent its first batch. That one probes
-/// whether the server supports `multiRead`, and holds back later requests until it is answered. A
-/// test could not pipeline anything behind it.
+/// Returns a client that accepts `bytes` per reply, batches reads, and has already sent its first
+/// batch. The first batch probes whether the server supports `multiRead`, and holds back later
+/// requests until it is answered. That would keep a test from pipelining.
 async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = bytes;
@@ -137,6 +137,8 @@ async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     assert_eq!(client.metrics().links_lost, 0);
 }
 
+/// Counts the requests that each reader needs for the same tree. Catches a reader that spends a
+/// second request on each leaf, or that batches without `with_small_nodes`.
 #[tokio::test(start_paused = true)]
 async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
     /// The number of requests of each kind.
@@ -216,6 +218,7 @@ async fn count_nodes<N>(mut walk: TreeWalk<N>) -> usize {
     nodes
 }
 
+/// `with_small_nodes` says nothing about child lists. Batching long ones could cause a huge reply.
 #[tokio::test(start_paused = true)]
 async fn long_child_lists_are_not_batched() {
     // Lists of up to 64 children are batched.

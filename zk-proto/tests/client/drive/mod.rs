@@ -93,7 +93,8 @@ impl DrivenClient {
     }
 }
 
-/// Returns the result of `connect`, and how long it took. Polls it only when it was woken.
+/// Returns the result of `connect`, and how long it took. Polls `connect` again only after a
+/// wake-up, so that a missing wake-up fails the test.
 fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Duration) {
     // This runtime spawns nothing: it stores the client's driver, for `take_driver` below.
     let runtime = ManualRuntime::default();

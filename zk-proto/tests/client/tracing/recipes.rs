@@ -88,11 +88,13 @@ fn each_gain_and_end_of_leadership_is_traced() {
         let lost = format!("WARN leadership lost {first} cause=Suspended");
         assert_eq!(recorder.take_above_debug(&env).await, [lost, gained(&first)]);
 
+        // When its node is deleted, the only candidate creates a new one, and leads again.
         env.other_client.delete(&format!("/app{}", term.path())).await.unwrap();
         let notices = recorder.take_above_debug(&env).await;
         let (second, term) = lead().await;
         assert_eq!(notices, [format!("WARN leadership lost {first} cause=Removed"), gained(&second)]);
 
+        // Giving up a term is deliberate, so it is no warning. The candidate stays in the election.
         candidate.relinquish(&term);
         let notices = recorder.take_above_debug(&env).await;
         let (third, _) = lead().await;
@@ -135,6 +137,7 @@ fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeout
         let register = |client, path| discovery::Discovery::new(client, path).unwrap().register(&instance).unwrap();
         let first = register(&env.other_client, "/app/services");
         first.registered().await.unwrap();
+        // Because of the chroot, this is the same node, so `second` has to wait for `first`.
         let second = register(&env.client, "/services");
         let failures = || env.client.metrics().kept_node_failures;
 
@@ -195,6 +198,7 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
         ];
         assert_eq!(recorder.take(), expected);
 
+        // A candidate cannot create `/app/a` either. It must log only its own kind of warning.
         let _candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         let notices = recorder.take_above_debug(&env).await;
         let refused = r#"WARN candidate refused path="/app/a" error=permission missing"#;

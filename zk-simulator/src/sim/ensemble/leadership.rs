@@ -96,8 +96,9 @@ impl Ensemble {
         }
     }
 
-    /// Decides whether the leader's term continues. Crashes end it at once. Isolation ends it only
-    /// after the sync limit.
+    /// Decides whether the leader's term continues. The term ends at once if the leader has
+    /// crashed, or if no majority is running. If the leader is only cut off from a majority, the
+    /// term ends after the sync limit.
     fn update_term(&mut self, leader: usize, sync_deadline: Option<Instant>, now: Instant) {
         let is_majority_running = self.is_majority(|member| !member.is_crashed());
         if self.members[leader].is_crashed() || !is_majority_running {
@@ -181,6 +182,8 @@ impl Ensemble {
         }
     }
 
+    /// Returns the role of a `Looking` server. It serves read-only clients only if read-only mode
+    /// is enabled and it cannot reach a majority.
     fn role_without_leader(&self, index: usize) -> ServerRole {
         let is_without_quorum = match self.leadership {
             Leadership::Established { .. } | Leadership::Electing { .. } => self.members[index].is_isolated,

@@ -291,6 +291,8 @@ mod tests {
         (NodeDeleted, "/a", 5),
     ];
 
+    /// The check must notice any one missing event: either the next event does not match, or
+    /// `check_reported_up_to` finds a change that is still due.
     #[test]
     fn a_watch_must_report_every_change() {
         let oracle = Oracle::with_history(HISTORY);
@@ -315,6 +317,7 @@ mod tests {
     #[test]
     fn a_watch_must_not_report_a_change_that_did_not_happen() {
         let oracle = Oracle::with_history(HISTORY);
+        // Transaction 1 creates `/a`. These events have the wrong kind, path and zxid, in turn.
         for event in [(NodeDeleted, "/a", 1), (NodeCreated, "/b", 1), (NodeCreated, "/a", 2)] {
             let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
             assert_eq!(check_events(&mut stream, &[event], &oracle).unwrap_err().check, "events");
@@ -324,8 +327,8 @@ mod tests {
     #[test]
     fn an_event_without_a_zxid_may_be_a_duplicate() {
         let oracle = Oracle::with_history_before_3_9("+/a +/a/b +/a/c =/a +/a/d =/a");
-        // After transaction 4, one child is created and the data is set. The first change may be
-        // reported twice, but the second must still be reported.
+        // The application has read up to transaction 4. Then 5 creates a child, and 6 sets the
+        // data. A second event for 5 is allowed, but must not count as the event for 6.
         let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
@@ -345,6 +348,7 @@ mod tests {
             stream.begin_resync();
             stream.finish_resync(Zxid(3), &oracle);
 
+            // The read has covered all three changes, so no event is due. Offer two anyway.
             let accepted = (0..2).filter(|_| stream.check_event(NodeChildrenChanged, "/a", None, &oracle).is_ok());
 
             assert_eq!(accepted.count(), allowed, "{history}");
@@ -359,6 +363,8 @@ mod tests {
             stream.begin_resync();
             stream
         };
+        // This watch reports nothing. That becomes a violation when the resync ends, because the
+        // read covers only changes 1 to 3.
         let mut silent = resyncing_stream();
         assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle), Ok(()), "its owner has not read yet");
         silent.finish_resync(Zxid(3), &oracle);

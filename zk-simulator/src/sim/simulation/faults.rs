@@ -169,8 +169,9 @@ impl Simulation {
         true
     }
 
-    /// Holds back a connection's bytes. Half of the stalls towards the server try to stall the
-    /// server itself instead.
+    /// Holds back a connection's bytes for up to 9 s. Towards the server, half of the calls try a
+    /// server stall instead. That needs several servers, a run that allows late writes, and no
+    /// other server stall in progress.
     fn hold_traffic(&mut self, id: u32, direction: Direction) {
         let until = self.now() + self.rng.millis(50, 9_000);
         let prefers_server_stall = matches!(direction, Direction::ToServer) && self.rng.once_in(2);

@@ -39,6 +39,8 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
     }
     let (_real, mut servers) = Settings::EdgeCases.start(REPLY_TIMEOUT);
 
+    // All steps share the two servers, so nodes and credentials carry over. `compare_request` opens
+    // a new session whenever its client has no connection.
     compare_paths(&mut servers);
     compare_modes(&mut servers);
     compare_sequence_numbers_in_a_multi(&mut servers);
@@ -220,6 +222,7 @@ fn compare_handshakes(servers: &mut ServerPair) {
     // Only version 0 exists. This handshake also claims a last zxid far behind the server's.
     let other_version = Handshake { protocol_version: 77, zxids_ahead: Some(-1_000_000), ..Handshake::new_session() };
 
+    // `Action::Connect` is skipped for a connected client, so close the session first.
     servers.compare_request(OFFENDER, OpCode::CloseSession, Body::Nothing);
     for handshake in timeouts.into_iter().chain([other_version]) {
         servers.compare_action(OFFENDER, Action::Connect(handshake));
@@ -244,8 +247,8 @@ const MALFORMED_BODIES: [&[u8]; 6] = [
 
 fn compare_malformed_requests(servers: &mut ServerPair) {
     use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
-    // Sends `bytes` as the whole body of `op`. Each request gets a new session, because the server
-    // may close the connection.
+    // Sends `bytes` as the whole body of `op`. `Action::Connect` opens a new session only if the
+    // client has no connection, as when the previous request made the server close it.
     let mut send = |op, bytes: &[u8]| {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
         servers

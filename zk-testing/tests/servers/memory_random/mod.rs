@@ -107,6 +107,7 @@ fn compare_servers(settings: &Settings, seed: u64, operations: usize) -> (Covera
         outcome = servers.perform(&step);
         steps.push(step);
     }
+    // `perform` may only queue a request. Send the rest, and compare the last replies and events.
     let outcome = outcome.and_then(|()| servers.compare_all_pending());
     if let Err(difference) = outcome {
         // Stop the real server: shrinking replays the steps on new servers.

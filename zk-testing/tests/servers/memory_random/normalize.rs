@@ -130,7 +130,7 @@ impl Normalizer {
     }
 
     /// Appends an error to the line if a `Stat` pairs a zxid with another time than an earlier
-    /// `Stat` did.
+    /// `Stat` did. The line then differs from the other server's, which fails the comparison.
     fn check_times(&mut self, value: &Value, line: &mut String) {
         for (zxid_field, time_field) in [("czxid", "ctime"), ("mzxid", "mtime")] {
             if let (Some(Value::Number(zxid)), Some(Value::Number(found))) =

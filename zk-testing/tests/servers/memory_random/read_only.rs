@@ -114,6 +114,7 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
         ensemble.server(other).kill().expect("the other servers run");
     }
     real.wait_mode(Mode::ReadOnly, QUORUM_LOSS_TIMEOUT).expect("the remaining server becomes read-only");
+    // Makes the in-memory server read-only too. Both servers must drop their clients.
     servers.lose_quorum(kind).expect("both servers hang up");
 
     compare_random_steps(&mut servers, steps);

@@ -86,6 +86,8 @@ async fn tasks_that_keep_writing_share_one_transaction_per_round_trip() {
     assert!(began.elapsed() <= ROUND_TRIP * 11, "{:?}", began.elapsed());
 }
 
+/// One failing write aborts the whole `multi`. The batcher must then resend the writes singly and
+/// in order, so that unrelated callers still succeed.
 #[tokio::test(start_paused = true)]
 async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     let (cluster, _client, batcher) = start_with_batcher().await;
@@ -94,6 +96,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     // One write, anywhere in the middle, goes to a missing node.
     let path = |number| if number == 40 { "/missing" } else { "/a" };
     let writes: Vec<_> = (0..100).map(|number| enqueue(&batcher, Op::set_data(path(number), b"", None))).collect();
+    // This path has no leading slash, so the write is rejected without being sent.
     let invalid = batcher.write(Op::delete("invalid", None)).await;
     let mut versions = Vec::new();
     // Awaiting the writes in reverse must not reorder them.
@@ -125,6 +128,7 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
     }
 
     assert_eq!(lost, [vec![true; 1_000], vec![false; 2]].concat());
+    // Each write was applied exactly once. A resend would have raised the version further.
     assert_eq!(cluster.get("/a").unwrap().1.version, 1_002);
 }
 
@@ -136,6 +140,7 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
         round_trips: u32,
         requests: u64,
     }
+    // Queues one batch and returns its cost: a write to `first_path`, and 99 to the existing `/a`.
     let write_100 = async |first_path: &str| {
         let began = Instant::now();
         let before = transaction_count(&cluster);

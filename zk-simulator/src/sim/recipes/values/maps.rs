@@ -74,7 +74,8 @@ impl Worker<Maps> {
             // `Decimal` is the codec, which stores a number as text.
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
             self.follow_views(
-                // The call may fail if an injected quota or ACL refuses a request in this scope.
+                // The simulator injects quotas and ACL changes. If one affects this subtree, the
+                // resulting error from `changed` does not fail the run.
                 &self.call_scope(&[MAP]),
                 MAX_CHANGES,
                 || map.current(),
@@ -88,6 +89,7 @@ impl Worker<Maps> {
         self.wait_for_shutdown().await;
     }
 
+    /// Checks each entry that has changed between two consecutive views of one subscriber.
     fn check_view(&self, previous: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
         self.count_if(seen.is_stale(), "seen stale");
         self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
@@ -100,6 +102,7 @@ impl Worker<Maps> {
                     // Compares it with the data committed at `set_by`, which must not decrease.
                     self.check_viewed_value(&format!("{MAP}/{key}"), old, new);
                 }
+                // The entry has disappeared from the view.
                 (Some(_), None) => self.count("seen to go"),
                 (None, None) => {}
             }
@@ -110,6 +113,7 @@ impl Worker<Maps> {
         let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
         let write = async || {
             let key = self.choose(&KEYS);
+            // `below(n)` draws a random number in `0..n`.
             let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
             // If this guard still exists at the final check, the run reports a hang with this
@@ -137,6 +141,8 @@ impl Worker<Maps> {
         self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
     }
 
+    /// Writes on the basis of a view that may be outdated. Catches a `compare_and_set` that
+    /// succeeds although the entry has changed since that view.
     async fn compare_and_set(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str, new: u64) {
         let seen = map.current();
         // Gives other clients a chance to write.
@@ -151,7 +157,8 @@ impl Worker<Maps> {
         self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
     }
 
-    /// Changes an entry without the recipe, as other programs may.
+    /// Changes an entry without the recipe, as other programs may: empties, deletes, recreates or
+    /// corrupts its node.
     async fn change_as_operator(&self, path: &str, data: &[u8]) {
         let client = &self.client;
         match self.below(5) {

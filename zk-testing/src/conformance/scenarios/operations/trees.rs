@@ -78,6 +78,8 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
 
+    // `chroot` creates no node. The parent of `/jobs` is the chroot itself, so the client can tell
+    // from `NoNode` that the chroot is missing.
     let missing = app.create("/jobs", b"").await.unwrap_err();
     // `send` queues the request before it is awaited. That form must report the same error.
     let via_send = app.create("/jobs", b"").send().await.unwrap_err();
@@ -145,6 +147,7 @@ pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestCo
 pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
     let alice = context.connect_by(context.builder(&context.servers()).auth(AuthInfo::digest("alice", "secret"))).await;
     let anonymous = context.client().await;
+    // The server expands `creator_all` to Alice's digest. `/own` only serves to read that ACL back.
     alice.create("/own", b"").acl(&Acl::creator_all()).await.unwrap();
     let alice_only = alice.get_acl("/own").await.unwrap().0;
     let bob_only = vec![Acl::digest(Perms::ALL, "bob:AAAAAAAAAAAAAAAAAAAAAAAAAAA=")];

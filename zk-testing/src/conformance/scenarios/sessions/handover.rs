@@ -11,7 +11,8 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, next_event, with_timeout};
 
-/// Creates an ephemeral node, and watches it with another client.
+/// Creates the ephemeral node `/own`, and watches it with another client. The watch fires when the
+/// owner's session ends on the server.
 async fn create_watched_ephemeral(owner: &Client, observer: &Client) -> Watcher {
     owner.create("/own", b"").ephemeral().await.unwrap();
     observer.exists("/own").watch().await.unwrap().1
@@ -70,6 +71,8 @@ pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
 }
 
+/// A second client resumes the session of the first. The ephemeral node must survive until the
+/// second client closes, so dropping the detached client must not close the session.
 pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     let servers = context.servers();
     let first = context.connect(&servers).await;
@@ -83,6 +86,7 @@ pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     assert_eq!(Some(credentials.session), session);
     assert_eq!(with_timeout(watcher.next()).await, Some(Err(WatchEnd::Session(End::Closed))));
     assert!(matches!(with_timeout(first.exists("/")).await, Err(Error::Ended { end: End::Closed, sent: Sent::No })));
+    // A client can hand its session over only once.
     assert!(first.detach().is_none());
     drop((first, watcher));
     let second = with_timeout(context.builder(&servers).resume(credentials).connect()).await.unwrap();
