@@ -80,6 +80,7 @@ fn with_each_guard(script: impl AsyncFn(&TestEnv, Guard)) {
 #[test]
 fn work_and_node_survive_a_short_outage() {
     with_each_guard(async |env, guard| {
+        // `ephemerals` lists all ephemeral nodes on the server. Here, they all belong to the guard.
         let nodes = env.ephemerals();
         let work = async {
             env.while_disconnected(env.sleep_ms(1_000)).await;
@@ -99,6 +100,7 @@ fn work_and_node_survive_a_short_outage() {
 fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
     const STEP_MS: u64 = 100;
     with_each_guard(async |env, guard| {
+        // The time at which the guard is presumed lost unless another reply arrives.
         let deadline = env.client.valid_until().unwrap();
         let last_step = Cell::new(env.now());
         let work = async {
@@ -178,6 +180,8 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
         let caught_panic = env.while_disconnected(run).await;
         env.wait_for_retries().await;
 
+        // The panic shows that the destructor ran. Had `run` reported the loss before that, the
+        // destructor's acquire would have deleted the node.
         assert!(caught_panic.is_err());
         assert_eq!(env.ephemerals(), [held.path()]);
     });

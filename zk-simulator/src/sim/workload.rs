@@ -87,7 +87,7 @@ pub trait Application {
     }
 }
 
-/// The phases of a run.
+/// The phases of a run, in order. A later phase compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Faults happen.
@@ -183,7 +183,9 @@ impl Process {
         CallScope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
     }
 
-    /// Like `is_refusal`, but a server must also have returned this error to a request in `scope`.
+    /// Returns whether an injected fault explains why the call described by `scope` has failed.
+    /// Beyond `is_refusal`, a server must have returned this error to a request in `scope`, so that
+    /// a refusal elsewhere in the run cannot hide a bug.
     pub(crate) fn is_injected_refusal(&self, scope: &CallScope, error: &Error) -> bool {
         let net = self.net.borrow();
         self.is_refusal(error) && error.code().is_some_and(|code| net.checker.refusal_log().has_refused(scope, code))

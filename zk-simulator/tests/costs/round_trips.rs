@@ -100,6 +100,8 @@ impl Meter {
     }
 }
 
+/// Measures uncontended acquires, and one release. A "new path" is a lock path that does not exist
+/// yet, so the call must also create it.
 async fn locks(meter: &Meter, client: &Client) -> Fallible {
     ensure_path(&meter.unmetered_client, "/locks/existing", None).await?;
     let acquire = async |path: &str| -> Fallible<_> { Ok(Lock::new(client, path)?.acquire().await?) };
@@ -225,6 +227,7 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     let ready = meter.measure_now("service: ready after a reconnect", service.ready(meter));
     let held =
         meter.measure_now("Lock: held after a reconnect", meter.wait_until(|| guard.status() == LockStatus::Held));
+    // Both measurements start here, so both count from the same reconnect.
     join(ready, held).await.0?;
 
     // A long outage makes the session expire.

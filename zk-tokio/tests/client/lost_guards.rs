@@ -205,6 +205,8 @@ async fn each_program_has_the_outcome_that_the_rule_gives_it() {
     assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
+/// Runs one row of the table on a new in-memory server. The holder acquires first, the rival waits,
+/// and the outage then disconnects both.
 async fn run(program: &Program) -> Outcome {
     let Program { recipe, detection, reaction, other_tasks } = *program;
     let cluster = Cluster::new();
@@ -252,7 +254,8 @@ async fn outage(cluster: &Cluster) {
 /// reader 1, so that many readers can work together but none beside a writer.
 const CAPACITY: u32 = 300;
 
-/// Samples the load until well after the end of the first holder's job.
+/// Samples the load until well after the end of the first holder's job. The rival competes forever,
+/// so if no process works after that job, the lost guard's node still blocks them all.
 async fn observe(load: &Cell<u32>) -> Outcome {
     let began = Instant::now();
     let mut peak_load = 0;
@@ -287,6 +290,8 @@ struct Process {
 impl Process {
     /// Works on the job until it is done or the loss is noticed, and then carries out `reaction`.
     async fn hold(self, mut guard: Guard, detection: Detection, reaction: Reaction) {
+        // Completes when the holder notices the loss. With `FinishJob`, the holder still checks its
+        // guard, but `stop` never completes.
         let stop = async {
             guard.detect_loss(detection, &self.client).await;
             if reaction == FinishJob {
@@ -311,6 +316,8 @@ impl Process {
         }
         let mode = if let Acquire(mode) = reaction { mode } else { Wait };
         loop {
+            // The old guard is still alive, so this acquire succeeds only if the client deletes
+            // that guard's node without a drop.
             if let Some(_next) = self.acquire(mode).await {
                 drop(guard);
                 return self.work(5 * SECOND).await;

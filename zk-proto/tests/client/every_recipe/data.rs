@@ -58,6 +58,8 @@ fn an_update() {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
             let outcome = env.retry_once(async || update(&env.client, "/a/b", |_| change.clone()).await).await;
             env.expect_eventually_applied(outcome).await;
+            // `env.data` returns the server's data. A missing node must match `Delete`, and an
+            // existing one the `Set` of its data.
             assert_eq!(env.data("/a/b").map_or(Change::Delete, Change::Set), change);
         }
         let declined = env.retry_once(async || update(&env.client, "/a/b", |_| Change::None).await).await;
@@ -151,6 +153,8 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
 /// Publishes two releases of two settings each. A `batch` of 1 needs several transactions for each.
 /// A *draft* is a release that is not completely written yet.
 async fn publish_two_releases(env: TestEnv, batch: usize) {
+    // `ours` publishes under faults, and `keep(1)` makes it delete the previous release. `theirs`
+    // is a subscriber on a client that gets no faults.
     let ours = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&env.other_client, "/a", RawSettings).unwrap().follow().unwrap();
     for value in ["first", "second"] {

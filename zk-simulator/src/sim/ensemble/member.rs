@@ -50,7 +50,8 @@ pub(super) enum State {
     Looking,
     /// The server has found a leader, and will have caught up with it at this time.
     Joining(Instant),
-    /// The server serves clients. If it is cut off, it drops them at `sync_deadline`.
+    /// The server serves clients. `sync_deadline` is set while it is cut off from the other
+    /// servers: at that time, `syncLimit` has passed, and it disconnects its clients.
     Serving { sync_deadline: Option<Instant> },
 }
 
@@ -81,6 +82,7 @@ impl<T> Default for Channel<T> {
 }
 
 impl<T> Channel<T> {
+    /// Queues a message. Delays it beyond `arrival` if it would overtake the previous message.
     pub(super) fn send(&mut self, arrival: Instant, message: T) {
         let last = self.messages.back().map_or(arrival, |(last, _)| *last);
         self.messages.push_back((arrival.max(last), message));

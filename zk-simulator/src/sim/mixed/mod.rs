@@ -125,6 +125,7 @@ impl Application for MixedApp {
             // A persistent watch with more unread events than this replaces them with a `Resync`.
             builder = builder.watcher_queue(rng.between(1, 3));
         }
+        // If an earlier process has handed over its session, this process resumes that session.
         match self.shared.borrow_mut().tickets.pop() {
             Some(ticket) => {
                 process.count("session taken up");
@@ -224,7 +225,8 @@ async fn answer_challenges(process: Process, client: Client) {
     until_phase(&process, Phase::Leaving, answering).await;
 }
 
-/// Polls all watches of a process until it must leave, or its client has ended.
+/// Polls all watches of a process, and checks their events. Ends when the run reaches its last
+/// phase, `Leaving`, when the watch set is closed, or when the client has ended.
 async fn poll_watches(actor: Actor) {
     let Actor { process, client, watch_set, .. } = &actor;
     let mut states = client.states();

@@ -181,6 +181,8 @@ impl Worker<Holders> {
         }
     }
 
+    /// Uses one lease through the three phases of a run. While faults are injected, it makes random
+    /// calls. After that, it must obtain the lease once. In the last phase, it ends.
     async fn use_lease(self, path: &'static str, clock: SkewedClock) {
         // The holder's name has the process number.
         let name = format!("P{}", self.number());
@@ -203,9 +205,10 @@ impl Worker<Holders> {
         match self.below(6) {
             0 => {
                 self.forget_assumed_lease(path);
-                // `checked_call` returns `None` after an error. It also fails the run, unless the
-                // client has ended, or an injected quota or ACL on the given subtree explains the
-                // error.
+                // `checked_call` returns `None` after an error. The error also fails the run, with
+                // two exceptions: the client has ended, or an injected quota or ACL has made a
+                // server refuse a request. `&[path]` limits the second exception to the nodes of
+                // this lease.
                 let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }

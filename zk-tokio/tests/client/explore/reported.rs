@@ -139,7 +139,7 @@ fn a_crash_leaves_an_empty_status() {
 }
 
 /// A controller takes over the tasks of a failed host, after it has learned of them outside
-/// ZooKeeper.
+/// ZooKeeper. It lists them without a `sync`, although its server may not have them yet.
 async fn sweeps_without_sync(cluster: Cluster, version: Version) -> TestResult {
     let host = set_up_nodes(&cluster, &[("/host", "")]).await?;
     let sweeper = cluster.connect().await?;
@@ -160,7 +160,8 @@ fn a_lagging_server_hides_a_task() {
     assert_fault_finds_bug(sweeps_without_sync, Fault::Lagging, "a task is forgotten");
 }
 
-/// A client lists the endpoints and reads each, while one of them leaves.
+/// A client lists the endpoints and reads each, and treats `NoNode` as fatal. The endpoint leaves
+/// after 1 s, so the read fails only if a delay puts that delete between the list and the read.
 async fn reads_each_child(cluster: Cluster, version: Version) -> TestResult {
     let endpoint = set_up_nodes(&cluster, &[("/web/a", "")]).await?;
     let client = cluster.connect().await?;
@@ -185,7 +186,8 @@ fn a_listed_child_is_deleted_before_it_is_read() {
     assert_fault_finds_bug(reads_each_child, Fault::Slow, "no such node");
 }
 
-/// Two deployments create their namespace if it is missing.
+/// Two deployments, 1 s apart, create their namespace if it is missing. If the first is delayed,
+/// both find it missing, and the later create fails with `NodeExists`.
 async fn checks_and_then_creates(cluster: Cluster, version: Version) -> TestResult {
     let deploy = async |delay| {
         let client = cluster.connect().await?;
@@ -306,6 +308,7 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> TestResul
     let first = cluster.connect().await?;
     let second = cluster.reliable().connect().await?;
 
+    // Only `first` gets faults, so `second` can take over while `first` is cut off.
     tokio::try_join!(lead(first), lead(second))?;
     assert!(work_log.lock().unwrap().is_sorted(), "two leaders");
     Ok(())
@@ -339,6 +342,8 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> TestResul
     let first = cluster.connect().await?;
     let second = cluster.reliable().connect().await?;
 
+    // Only `first` gets faults, so `second` always writes. A later holder of the lock has a greater
+    // token, so `/state` must end with the greatest token that was written.
     let (first_token, second_token) = tokio::try_join!(control(first), control(second))?;
     let written: i64 = node_text(&cluster, "/state").unwrap_or_default().parse()?;
     let newest: i64 = first_token.max(second_token).ok_or("the second controller writes")?.to_string().parse()?;

@@ -20,12 +20,15 @@ use zk_tokio::{
 
 use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
 
+/// Both workers' claims have the same path, and the first worker's session is still alive. Its late
+/// `ack` must not take the new claim for its own and delete the item.
 #[tokio::test(start_paused = true)]
 async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let queue = WorkQueue::new(&operator, "/queue").unwrap();
     _ = queue.put(b"job").await.unwrap();
     let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
+    // Cuts the connections, and refuses new ones.
     begin_outage(&cluster);
     // A guard presumes its loss a quarter of the timeout before the session can expire. The outage
     // ends right then, so the session survives.
@@ -51,7 +54,9 @@ async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     _ = queue(&operator).put(b"job").await.unwrap();
     let old = queue(&client).take().await.unwrap();
     old.transaction().create("/held", b"").await.unwrap();
-    // Events queue behind this delayed reply, so `old` does not notice that its claim is deleted.
+    // The `exists` leaves a reply to `client` pending for 1 s. Later events must wait for that
+    // reply, so `old` does not notice that its claim is deleted. Replies to `operator` are never
+    // delayed.
     cluster.delay_replies(SECOND);
     assert!(timeout(SECOND / 10, client.exists("/")).await.is_err());
     cluster.delay_replies(Duration::ZERO);
@@ -120,7 +125,7 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     let first_session = client.session();
     cluster.expire_before(OpCode::Delete);
-    // Slow replies leave the operator time to act between two requests of the take.
+    // Only replies to `client` are delayed, so `operator` can act between two requests of the take.
     cluster.delay_replies(SECOND);
 
     // The session expires before the take's delete is applied, so the next session still finds the
@@ -140,6 +145,8 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     assert!(matches!(taken, Ok(Some(Taken::Unknown(_)))));
 }
 
+/// A cancelled exact take recreates the item that it has deleted. The consumer has no ACL
+/// configured, so it must copy the item's ACL, or the item would become public.
 #[tokio::test(start_paused = true)]
 async fn an_item_that_is_put_back_stays_protected() {
     let (cluster, client, stranger) = cluster_and_two_clients().await;
@@ -164,6 +171,8 @@ async fn an_item_that_is_put_back_stays_protected() {
     assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
 }
 
+/// Once its delete is applied, a take must return the item even if its timeout has passed. `|_| {}`
+/// injects no fault.
 #[tokio::test(start_paused = true)]
 async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
     let takes = exact_takes_with_growing_timeouts(|_| {}).await;

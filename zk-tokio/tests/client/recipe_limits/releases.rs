@@ -45,6 +45,8 @@ fn settings() -> Settings {
     Settings::from(["a", "b", "c"].map(|key| (key.to_string(), Bytes::from(key))))
 }
 
+/// A publisher that loses the race for the pointer must retry with the release that it has already
+/// written, instead of writing all settings again.
 #[tokio::test(start_paused = true)]
 async fn publishers_that_race_write_a_large_release_once_each() {
     let (cluster, client, _) = cluster_and_two_clients().await;
@@ -85,11 +87,14 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     assert_eq!(subscriber.current().value(), Some(&settings()));
 }
 
+/// `switch_to` sets the pointer to an existing release. It must refuse one that lacks a setting,
+/// because subscribers would reject that release.
 #[tokio::test(start_paused = true)]
 async fn a_damaged_release_cannot_be_made_current() {
     let (_cluster, client, operator) = cluster_and_two_clients().await;
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
     let Ok(Outcome::Applied(old)) = releases.publish(&settings()).await else { panic!("not published") };
+    // A second release becomes current, so switching to `old` would be a rollback.
     _ = releases.publish(&settings()).await.unwrap();
     operator.delete(&format!("/config/releases/{old}/b")).await.unwrap();
 

@@ -62,6 +62,8 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
     assert_eq!(pings, 3);
 }
 
+/// A ping must not wait for the send queue to drain. The test plays a slow transport: each
+/// `flush_one_transmit` takes one write batch, and the ping becomes due between the two calls.
 #[test]
 fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
     // `helping_bytes` is the size at which a write batch is full: here, after two requests.
@@ -192,6 +194,8 @@ fn a_frame_that_makes_progress_keeps_the_link() {
     assert_eq!(pair.take_events()[..2], ["a: Lost", "Suspended(Silence)"]);
 }
 
+/// Every 16 KiB of a frame restart the silence timer, even if the frame began in the same read that
+/// completed the previous one. Otherwise the session would disconnect during the large reply.
 #[test]
 fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
     let mut pair = Pair::connected();
@@ -305,6 +309,8 @@ fn a_full_event_queue_pauses_input_and_the_silence_timer_but_not_pings() {
     assert_eq!(pair.unread_bytes(), 0);
 }
 
+/// The session reads nothing while its event queue is full, so those 100 s are not silence of the
+/// server. The 20 s begin when the application has drained the queue.
 #[test]
 fn silence_counts_again_once_the_queue_has_room() {
     let mut pair = full_queue();

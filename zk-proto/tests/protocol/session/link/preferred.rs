@@ -35,6 +35,7 @@ fn preferred_servers_are_dialled_before_the_others() {
             hosts.push(pair.wait_for_dial().host);
             pair.disconnect();
         }
+        // The order within the preferred pair and within the other pair depends on the seed.
         hosts[..2].sort();
         hosts[2..].sort();
         assert_eq!(hosts.iter().map(|host| &**host).collect::<String>(), "bdac");
@@ -57,6 +58,7 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
     // The session moves only to a server that is not behind it, hence the high zxid.
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
 
+    // `Left` means that the session itself has closed its link to the fallback server.
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     assert_eq!(&*pair.wait_for_dial().host, "c");
     pair.connect(&Handshake::default());
@@ -68,6 +70,8 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
 fn a_session_stays_while_no_preferred_server_serves() {
     let mut pair = on_fallback_server();
     for answer in ["This ZooKeeper instance is not currently serving requests\n", "Zxid: 0x1\nMode: read-only\n"] {
+        // Advances time until the session wants to probe `c`. The next three steps accept the
+        // probe's link, take its `srvr`, and answer it.
         let (probe, _) = wait_for_probe(&mut pair);
         pair.open_link(probe);
         pair.flush_one_transmit(probe);
@@ -108,6 +112,8 @@ fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
 
         pair.with_session(|session| session.set_servers(servers("a,b,c,d,e,f")));
         assert_eq!(pair.take_events(), [""; 0]);
+        // The session is on `a`, and must also stay there when the list shrinks and names `a` last.
+        // `disconnect` then closes the link from the server's side.
         pair.with_session(|session| session.set_servers(servers("b,c,d,a")));
         pair.disconnect();
 

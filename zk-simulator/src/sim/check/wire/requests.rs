@@ -30,10 +30,12 @@ impl ConnectionChecker {
         match self.stage {
             Stage::New => self.check_connect_request(frame, clients, recorder),
             Stage::Open(session) => self.check_operation(session, frame, clients, recorder),
+            // The connection carries a command such as `srvr`, and has no session to check.
             Stage::FourLetterWord => Ok(()),
             Stage::Connecting(_) => Err(self.violation("writes a request before its connect request was answered")),
             // The client has seen that a reply is missing, so it must close this connection.
             Stage::OutOfOrder => Err(self.violation("writes a request on a connection whose replies are out of order")),
+            // The server has rejected the connect request, so no request may follow.
             Stage::Refused => Err(self.violation("writes a request behind the end of its session")),
         }
     }
@@ -59,7 +61,9 @@ impl ConnectionChecker {
         self.check_last_zxid_seen(session, claimed, clients)
     }
 
-    /// Checks that a connect request has the last zxid from the session's replies.
+    /// Checks that a connect request has the last zxid from the session's replies. With a lower
+    /// zxid, a lagging server could accept the client and show it older data. With a higher one, an
+    /// up-to-date server could reject it.
     fn check_last_zxid_seen(
         &self,
         session: SessionId,
@@ -79,6 +83,9 @@ impl ConnectionChecker {
         Ok(())
     }
 
+    /// Checks the xid of a request after the handshake, and records that a reply is due. Pings,
+    /// auth packets and `setWatches` have fixed negative xids. An application request needs a
+    /// positive xid that no unanswered request has.
     fn check_operation(
         &mut self,
         session: SessionId,

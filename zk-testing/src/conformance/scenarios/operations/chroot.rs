@@ -60,6 +60,8 @@ pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContex
     assert_eq!(error_code(app.delete("/").await), ErrorCode::BadArguments);
 }
 
+/// The server reports these events for the full path of `/app`. Removing the chroot from that path
+/// leaves an empty string, which the client must report as `/`.
 pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
@@ -128,6 +130,7 @@ pub async fn the_configuration_is_the_same_node_under_every_chroot(context: Test
 
     // The client never adds its chroot to `/zookeeper/config`, even in an ordinary request.
     assert_eq!(app.exists(CONFIG_NODE).await.unwrap(), Some(stat));
+    // `watched_paths` asks the server (`wchc`), so it shows the path that the client really sent.
     assert_eq!(context.watched_paths(client.session().unwrap()), [CONFIG_NODE]);
     drop(watcher);
 }

@@ -102,6 +102,8 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
 
     line.expire(&client).await;
     wait_for_state(&mut states, is_suspended).await;
+    // The client is disconnected, so this create stays in the send queue. Its error must say that
+    // it was never sent (`Sent::No`).
     let queued = client.create("/node", b"").send();
     line.mend();
 
@@ -130,6 +132,7 @@ pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: 
     process.resume();
 
     process.wait_for_line("event NodeCreated");
+    // Makes the child process print its current session id.
     observer.create("/ask", b"").await.unwrap();
     assert_eq!(process.wait_for_line("session "), session);
     assert_eq!(observer.exists("/own").await.unwrap(), Some(stat));
@@ -145,6 +148,8 @@ pub async fn a_process_halted_for_longer_than_its_session_learns_of_the_end_befo
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
     process.resume();
 
+    // The deletion of `/own` has shown that the session expired during the pause. The child process
+    // must print the expiry, and then connect with a new session.
     process.wait_for_line("ended expired");
     assert_ne!(process.wait_for_line("connected "), session);
 }

@@ -73,6 +73,8 @@ pub async fn a_number_is_set_only_if_it_has_the_expected_value(context: TestCont
     assert_eq!(with_timeout(number.get()).await.unwrap(), 10);
 }
 
+/// A client that simply retried after a lost reply would add twice. Each run gets a new client,
+/// connected through a proxy that drops the reply, and a new parent node, `path`.
 pub async fn an_addition_counts_once_when_its_reply_is_lost(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let path = format!("{path}/count");
@@ -211,6 +213,8 @@ pub async fn an_update_that_the_server_refuses_was_not_applied(context: TestCont
     }
 }
 
+/// An allocator reserves a block of ids by adding its block size to the shared number. It then
+/// returns ids from that block until the block is used up.
 pub async fn each_id_is_given_out_once(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;

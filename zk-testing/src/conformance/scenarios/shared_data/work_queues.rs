@@ -120,6 +120,9 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
 }
 
+/// A second worker claims the item under the same node name as the first, so the existence of that
+/// node proves nothing. The first worker's late `ack` must delete neither the item nor the new
+/// claim.
 pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
@@ -155,6 +158,8 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     while !child_names(&client, "/work/gone/taken").await.is_empty() {}
 }
 
+/// An `ack` that deleted by path alone would lose "two", which no worker has processed. The rule
+/// holds both with and without counted claims.
 pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(context: TestContext) {
     let client = context.client().await;
     for (number, max_claims) in [None, Some(5)].into_iter().enumerate() {
@@ -259,6 +264,8 @@ pub async fn writes_of_a_worker_are_refused_when_its_claim_is_lost(context: Test
     client.create("/result", b"").await.unwrap();
     let queue = queue_with_items(&client, "/work/result", &["one"]).await;
     let delivery = with_timeout(queue.take()).await.unwrap();
+    // A delivery's transaction also checks that the claim's node exists. That check causes the
+    // `NoNode` below.
     delivery.transaction().set_data("/result", b"half", None).await.unwrap();
     other.delete(delivery.claim()).await.unwrap();
 
