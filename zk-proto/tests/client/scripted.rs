@@ -96,7 +96,8 @@ impl ScriptedServer {
         (server, client)
     }
 
-    /// Connects the client to a server that serves this session.
+    /// Advances the time until the client dials, and grants it `session` with the timeout
+    /// `TIMEOUT`.
     pub(crate) fn connect(&mut self, session: SessionId) {
         self.dial();
         self.accept_session(session, TIMEOUT);
@@ -195,7 +196,7 @@ impl ScriptedServer {
         self.run_until_idle();
     }
 
-    /// Writes a reply that is not delivered yet.
+    /// Writes a reply, which the client gets at the next `deliver`. Every reply has the zxid 100.
     pub(crate) fn write_reply(&mut self, xid: i32, err: ErrorCode, record: &impl Jute) {
         self.link.connection.send(|out| {
             out.put(&ReplyHeader { xid, zxid: Zxid(100), err });
@@ -214,6 +215,7 @@ impl ScriptedServer {
         self.run_until_idle();
     }
 
+    /// Cuts the connection, and discards the unanswered requests.
     pub(crate) fn disconnect(&mut self) {
         self.requests.clear();
         self.link.cut(&mut self.driver, self.now);

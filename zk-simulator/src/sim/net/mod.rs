@@ -201,7 +201,7 @@ impl Net {
         }
     }
 
-    /// Advances the simulated time, unless it is later already.
+    /// Advances the simulated time to `time`. The clock never moves backwards.
     pub(crate) fn advance_to(&mut self, time: Instant) {
         self.now = self.now.max(time);
         self.shared_now.store(self.now.as_nanos(), Ordering::Relaxed);
@@ -232,7 +232,8 @@ impl Net {
         self.last_id
     }
 
-    /// Waits until a simulated time.
+    /// Returns `Ready` once `deadline` is reached, and otherwise schedules a wake-up. The event for
+    /// a previous deadline of this timer stays queued, and `fire_timer` ignores it.
     fn poll_until(&mut self, timer: u32, deadline: Instant, waker: &Waker) -> Poll<()> {
         if deadline <= self.now {
             return Poll::Ready(());

@@ -55,7 +55,7 @@ impl Pipe {
         Some(self.last_arrival)
     }
 
-    /// Sends a FIN or reset behind the bytes in transit. Returns its arrival time, or `None` if the
+    /// Sends a FIN or reset after the bytes in transit. Returns its arrival time, or `None` if the
     /// pipe is closed already or loses it.
     pub(crate) fn close(&mut self, close: Close, at: Instant) -> Option<Instant> {
         if self.is_black_hole || self.sent_close.is_some() {

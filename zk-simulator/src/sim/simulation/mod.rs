@@ -153,6 +153,8 @@ impl Simulation {
     /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
         let faults_end_at = Instant::ORIGIN + self.config.trouble;
+        // Covers two phases: the event `EndAllFaults`, which `new` has scheduled, begins
+        // `Settling`.
         self.run_until(faults_end_at + RECOVERY_LIMIT)?;
         self.run_until_idle()?;
         let settled_at = self.now();

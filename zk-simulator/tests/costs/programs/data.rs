@@ -1,5 +1,10 @@
 //! Workloads ("programs") that use counters, updates, tree walks and batched writes. The cost table
 //! stores what each one costs, so that regressions are noticed.
+//!
+//! `repeat_on_contenders` starts the measurement, and runs its closure four times on each of eight
+//! concurrent clients. `run.scaled` multiplies a count by the run's scale, which also applies to
+//! those eight. The `record_*` methods assert nothing: failed calls, missing writes and the longest
+//! wait are recorded as costs.
 
 use std::num::NonZeroU32;
 
@@ -81,6 +86,7 @@ pub(super) async fn transactions(run: &Run) -> Fallible {
     Ok(())
 }
 
+/// Returns the number of applied writes to these nodes: each one has raised a data version by one.
 async fn sum_of_versions(run: &Run, paths: &[String]) -> Fallible<usize> {
     Ok(try_join_all(paths.iter().map(|path| run.data_write_count(path))).await?.into_iter().sum())
 }

@@ -30,6 +30,8 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
         return;
     }
     // These servers check containers and TTL nodes every second, so 2 s are enough for an expiry.
+    // `pass_time` advances the in-memory server's clock, and then waits until the real server has
+    // sent the same frames.
     let (_real, mut servers) = Settings::Timers.start(REPLY_TIMEOUT);
     let pass_time = |servers: &mut ServerPair| {
         servers.pass_time(Duration::from_secs(2)).expect("both servers expire the same things")

@@ -5,7 +5,8 @@
 //! that the given fault fails the buggy version with the given message, and that the corrected
 //! version survives all faults.
 //!
-//! `set_up_nodes` uses a client that gets no faults.
+//! `set_up_nodes` uses and returns a client that gets no faults. Clients from `cluster.connect()`
+//! do get them.
 
 use std::sync::{Arc, Mutex};
 
@@ -85,6 +86,8 @@ fn a_retried_addition_is_counted_twice() {
     assert_fault_finds_bug(test, Fault::Lost, "one addition");
 }
 
+/// Two tellers each add 10 under a lock. The first reads the balance 0, pauses, and loses the lock.
+/// The second stores 10. Unless the store checks fencing tokens, the first then stores 10 as well.
 #[test]
 fn a_check_before_an_unfenced_write_loses_a_deposit() {
     /// A store outside ZooKeeper.

@@ -192,6 +192,8 @@ fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook()
     assert!(after_set_hook.contains("in a task") && after_take_hook.contains("in a task"));
 }
 
+/// A blocked run cannot reach its limit in virtual time, so `explore` must warn on stderr while the
+/// run is stuck. This test reruns itself as a child process that blocks, and reads that warning.
 #[test]
 fn a_run_that_never_yields_is_reported_while_it_lasts() {
     const IS_CHILD: &str = "ZK_TEST_STUCK";
@@ -308,6 +310,8 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
     assert!(report.contains("…-lock-0000000000"));
 }
 
+/// The worker is correct, but the explored test gives it only 1 s, less than the fault lasts. The
+/// report must blame the short wait, whether a `timeout` or an assertion after a `sleep` fails.
 #[test]
 fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
     struct Case {

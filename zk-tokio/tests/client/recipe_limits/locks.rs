@@ -3,6 +3,9 @@
 //!
 //! After a *sequence overflow*, several lock nodes have the number `i32::MAX`, so their names no
 //! longer show which contender came first.
+//!
+//! `cluster_and_two_clients` starts an in-memory server. `delay_replies` affects only the first
+//! client: the second (`other` or `operator`) always gets its replies at once.
 
 use std::{
     pin::pin,
@@ -20,6 +23,8 @@ use zk_tokio::{
 
 use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
 
+/// A reply proves only that the session was alive when its request was sent. A client that counted
+/// from the arrival of the reply could keep a lock after its session has expired.
 #[tokio::test(start_paused = true)]
 async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     let (cluster, client, _) = cluster_and_two_clients().await;
@@ -103,7 +108,8 @@ async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
     cluster.delay_replies(SECOND);
     let lock = RwLock::new(&client, "/lock").unwrap();
     let mut second = pin!(lock.write());
-    // The child list that shows the first writer is in flight.
+    // The server has listed the children for `second`, but that reply is still delayed. It shows
+    // the node of `first`, which the undelayed client now replaces.
     assert!(timeout(SECOND / 2, &mut second).await.is_err());
 
     let reader = first.downgrade().await.unwrap();
@@ -136,6 +142,8 @@ async fn a_dropped_wait_keeps_no_waker() {
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let task = Arc::new(Task);
 
+    // The poll registers a waker, which refers to `task`. The future is dropped with this
+    // statement.
     assert!(pin!(guard.lost()).poll(&mut Context::from_waker(&Waker::from(task.clone()))).is_pending());
 
     assert_eq!(Arc::strong_count(&task), 1);
@@ -147,6 +155,7 @@ async fn a_lost_partition_is_released_during_an_outage() {
     let member = Partitioner::new(&client, "/partitions", ["p0", "p1"]).unwrap().join("a").unwrap();
     let released_before_loss = member.next().await.unwrap();
     let released_after_loss = member.next().await.unwrap();
+    // Cuts all connections, and refuses new ones for the rest of the test.
     begin_outage(&cluster);
 
     // No server can confirm this release. It waits until the session may have expired, and then

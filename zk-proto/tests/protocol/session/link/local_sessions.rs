@@ -45,6 +45,11 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
     assert_returns_home_after(Pair::disconnect, Some("server-closed"));
 }
 
+/// Sets a watch, leaves home through `leave`, and lets another server refuse the session. The
+/// client must resume the session at home and replay the watch, instead of reporting an expiry.
+///
+/// `expected_loss_cause` is the reported cause of the disconnect. A quick, deliberate move has
+/// none.
 fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
     let (mut pair, home) = connected_to_home();
     let request_tag = 'e';
@@ -182,7 +187,7 @@ fn a_local_session_tries_a_preferred_server_once_and_then_stays_at_home() {
     pair.connect(&Handshake::default());
     let dials = pair.session().metrics().dials;
 
-    // Five minutes.
+    // For five minutes, the client must not probe `c` again: `c` would refuse every further move.
     for _ in 0..600 {
         pair.advance_answering_pings(SECOND / 2);
         assert_eq!(pair.session().wants_probe(), None);

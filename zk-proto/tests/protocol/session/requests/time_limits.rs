@@ -62,6 +62,8 @@ fn a_request_times_out_without_a_link_too() {
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "a: TimedOut { sent: No }"]);
 }
 
+/// A request that is queued for a resend must not time out as "not sent", because the server may
+/// have received the first attempt. After its timeout, the request must not be resent.
 #[test]
 fn a_request_that_waits_to_be_sent_again_may_have_been_seen() {
     let mut pair = Pair::connected();

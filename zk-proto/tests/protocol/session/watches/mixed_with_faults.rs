@@ -9,8 +9,13 @@
 //! watch separately, with setWatches.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
-//! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
-//! Each `answer` or `refuse` raises the server's zxid by one.
+//! are tagged with characters and watches with strings. So in `take_events`, `o: Ok` is the result
+//! of a request, and `once: …` the event of a watch. Each `answer` or `refuse` raises the server's
+//! zxid by one.
+//!
+//! `pair.watch` only queues a request; `flush` and `take_requests` send it. `set_watch` also
+//! answers it. `reconnect` breaks the connection (the *link*) and resumes the session. A request in
+//! flight then fails as `Lost`, unless it was submitted `with_resend`.
 
 use super::{NO_ZXID, Release, assert_removes, connected_to, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
@@ -48,6 +53,8 @@ fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     assert_eq!(pair.take_ops(), []);
 }
 
+/// A watch that the server has never set must keep its starting zxid. If the replay used the newer
+/// zxid of a later reply, the server would not report a change between the two.
 #[test]
 fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     let mut pair = Pair::connected();
@@ -105,7 +112,8 @@ fn a_timed_out_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
     });
 }
 
-/// Queues the addWatch `p` with a timeout of 1 s, and a one-shot watch. Then cancels `p`.
+/// Queues the addWatch `p` with a timeout of 1 s, and a one-shot watch. Then cancels `p` before it
+/// is sent. The session must send `p` anyway, because the queued read sets no watch of its own.
 fn assert_carrier_is_sent_despite(cancel: fn(&mut Pair, RequestId)) {
     let mut pair = Pair::connected();
     assert_eq!(pair.take_ops(), [], "no request is left over from connecting");
@@ -149,6 +157,8 @@ fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depen
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
+/// The read was encoded without its watch flag, but its carrier turns out to be unsupported. Unless
+/// the session sets the one-shot watch separately, that watch never fires.
 #[test]
 fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     let mut pair = Pair::connected();
@@ -158,7 +168,8 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     pair.reconnect();
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
-    // A server before 3.6 supports neither persistent watches nor setWatches2.
+    // A server before 3.6 supports neither persistent watches nor setWatches2. The session
+    // remembers this refusal, and does not replay the carrier on the next connection.
     pair.deliver(&reply(SET_WATCHES_XID, -1, ErrorCode::Unimplemented, &[]));
 
     pair.reconnect();
@@ -254,6 +265,8 @@ fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
     assert_eq!(pair.take_events(), ["once: NodeDataChanged /a", "persistent: NodeDataChanged /a"]);
 }
 
+/// After a disconnect, the session must choose carriers and watch modes anew. A recursive addWatch
+/// that has failed must no longer affect them, whether the getChildren was sent or still queued.
 #[test]
 fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
     for was_sent in [false, true] {
@@ -285,6 +298,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
 
 #[test]
 fn a_persistent_watch_queued_for_3_9_does_not_replace_a_recursive_one_after_a_reconnect() {
+    // A 3.9 server keeps both kinds of watch on one path, so "node" is queued as persistent.
     let mut pair = connected_to(Release::Since3_9);
     set_watch(&mut pair, &recursive("/a"), "tree");
     pair.watch(&persistent("/a"), 'p', "node");

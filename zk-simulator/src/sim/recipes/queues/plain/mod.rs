@@ -9,8 +9,11 @@
 //! committed transactions.
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
-//! is the state that all processes have in common. `check_at_rest` runs once, after the faults have
-//! ended and the clients have had time to finish.
+//! is the `PlainScript` that all processes have in common. A run has three phases:
+//!
+//! 1. Faults are injected, while producers put and consumers take.
+//! 2. The faults have ended. Producers stop, and consumers drain the queues and wait for more.
+//! 3. After `check_at_rest` has checked the idle queues, all processes shut down.
 
 mod history;
 
@@ -57,7 +60,10 @@ impl Workload for Queues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        // "Perhaps" is an unknown outcome, and "twice on demand" a duplicate from `put_again`.
+        // The cases that runs should reach. "Perhaps" is an unknown outcome, "given up" a cancelled
+        // call, and "twice on demand" a duplicate from `put_again`. "Tried" is a `try_take`, "in
+        // vain" if it got no item. "Not had in time" is a timeout, and "looked at the first" a
+        // `peek`.
         &[
             "put",
             "put perhaps",
@@ -89,7 +95,8 @@ impl Workload for Queues {
 }
 
 struct PlainScript {
-    /// The sessions of each process, the waiting takes, and whether takes come in bursts.
+    /// Bookkeeping, not `Client` handles: the sessions of each process, the waiting takes, and
+    /// whether takes come in bursts.
     clients: Clients,
     history: RefCell<History>,
     layout: QueueLayout,
@@ -152,7 +159,7 @@ enum AnyQueue {
 
 impl AnyQueue {
     /// Puts an item. Its rank is a priority, or the time in milliseconds when it is due.
-    async fn put(&self, rank: i64, data: &[u8]) -> Result<Put, Error> {
+    async fn enqueue(&self, rank: i64, data: &[u8]) -> Result<Put, Error> {
         match self {
             Self::Fifo(queue) => queue.put(data).await,
             Self::Priority(queue) => queue.put(i32::try_from(rank).unwrap_or(0), data).await,
@@ -186,7 +193,8 @@ impl Worker<PlainScript> {
         map_queue!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keep_list_threshold))
     }
 
-    /// Puts items until no more faults happen, or the client has ended.
+    /// Puts items while the worker is *active*: faults are still injected, and its client has not
+    /// ended.
     async fn produce(self, name: &'static str, queue: AnyQueue) {
         let max_pause_ms = if self.shared.clients.take_in_bursts { 300 } else { 800 };
         _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(name, &queue).await).await;
@@ -194,6 +202,8 @@ impl Worker<PlainScript> {
         self.wait_for_shutdown().await;
     }
 
+    /// Puts one item with random options. Records the reported outcome, which the history later
+    /// compares with the number of nodes that were created for the item.
     async fn put_once(&self, name: &'static str, queue: &AnyQueue) {
         let rank = match name {
             FIFO => 0,
@@ -220,9 +230,10 @@ impl Worker<PlainScript> {
         // `add` returns unique data for the item, which is also its key in `items`.
         let data = self.shared.history.borrow_mut().add(item);
         let max_polls = self.draw_poll_limit(CANCEL_PUT);
-        // `self.put` awaits the call, and returns `None` if it cancels it. `&[name]` is where an
-        // injected quota or ACL may justify an error.
-        let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), max_polls).await;
+        // `self.put` awaits `enqueue`, or cancels it after `max_polls` polls or at shutdown and
+        // returns `None`. An error fails the run, unless the client has ended, or a quota or ACL
+        // that the simulator has set on this queue caused the error.
+        let outcome = self.put(&[name], queue.enqueue(rank, data.as_bytes()), max_polls).await;
         if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
             self.count_if(item.times_put > 1, "put twice on demand");
             item.outcome = outcome;
@@ -231,12 +242,12 @@ impl Worker<PlainScript> {
         }
     }
 
-    /// Takes items until all processes must leave, or the client has ended.
+    /// Takes items until the run shuts down, or the client has ended.
     async fn consume(self, name: &'static str, base_queue: AnyQueue, wall_clock: WallClock) {
         let mut order = FifoOrder::default();
         while self.should_keep_taking() {
             self.take_once(name, &base_queue, &wall_clock, &mut order).await;
-            // Once faults have ended, processes only take.
+            // Once faults have ended, consumers drain the queue without pauses or interference.
             if !self.have_faults_ended() {
                 self.interfere(name, &base_queue).await;
                 if let Err(ClientEnded) = self.shared.clients.sleep_between_takes(&self, Pause { max_ms: 600 }).await {
@@ -247,7 +258,8 @@ impl Worker<PlainScript> {
         self.wait_for_shutdown().await;
     }
 
-    /// Takes an item in a random way, and checks the result.
+    /// Makes one take with random options. Checks a returned item, and records an unknown outcome
+    /// or a cancellation. The history needs those records to tell an allowed loss from a bug.
     async fn take_once(
         &self,
         name: &'static str,
@@ -266,6 +278,7 @@ impl Worker<PlainScript> {
         };
         let attempt = self.draw_take();
         let mut polls = 0;
+        // The call under test. It gives `Ok(None)` if a try finds no item, or a timeout passes.
         let call = async {
             with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
                 Attempt::Try => queue.try_take().await,
@@ -277,13 +290,16 @@ impl Worker<PlainScript> {
             polls += 1;
             update_clock();
         };
-        // `take` awaits `call`, or cancels it as `attempt` says. Only `Wait` runs `on_poll`.
+        // `take` awaits `call`, or cancels it as `attempt` says, which also gives `Ok(None)`. It
+        // runs `on_poll` only for `Wait`. That take has no limit, so with a frozen wall clock it
+        // could wait forever for a delayed item to become due.
         let take = self.shared.clients.take(self, name, attempt, call, on_poll);
-        // `checked_call` returns `None` after an error. It also fails the run, unless the client
-        // has ended, or an injected quota or ACL on the given subtree explains the error.
-        let Some(taken) = self.checked_call(&[name], take).await else { return };
-        self.count_if(taken.is_some() && polls > MAX_POLLS_WITHOUT_WAITING, "taken after waiting");
-        match taken {
+        // Returns early if the take failed. `checked_call` then fails the run too, unless the
+        // client has ended, or a quota or ACL that the simulator has set on this queue caused the
+        // error.
+        let Some(item_if_any) = self.checked_call(&[name], take).await else { return };
+        self.count_if(item_if_any.is_some() && polls > MAX_POLLS_WITHOUT_WAITING, "taken after waiting");
+        match item_if_any {
             Some(Taken::Item(item)) => {
                 // For the delay queue, this also checks that the item is due.
                 self.check_taken(name, &item);
@@ -300,8 +316,8 @@ impl Worker<PlainScript> {
             // A take that timed out or was dropped may already have deleted an item's node.
             None => match attempt {
                 Attempt::Try => {}
-                // `take_timeout` must not lose an item, even without `exact`. So it is checked as
-                // strictly as a take that puts its item back.
+                // To the history, `PutsItemBack` means "must not lose the item while the session
+                // lives". `take_timeout` promises that even without `exact`.
                 Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
                 // `Wait` is dropped too, when the run ends.
                 Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
