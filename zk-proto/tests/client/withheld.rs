@@ -60,8 +60,9 @@ fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
         for _ in 0..3 {
             _ = consumer.take().await.unwrap();
         }
-        // The urgent item is created hidden, and shown afterwards. The consumer must take it within
-        // `MAX_DETECTION_MS`, ahead of the backlog.
+        // Priority 1 comes before 5. `creator_all` hides the urgent item, so the consumer gets no
+        // event for it, and `unhide` fires none either. The consumer must still take the item
+        // within `MAX_DETECTION_MS`, ahead of the backlog.
         _ = producer.acl(&Acl::creator_all()).put(1, b"urgent").await.unwrap();
         let urgent = env.acls_by_path().into_keys().find(|path| env.data(path).unwrap().ends_with(b"urgent")).unwrap();
         env.unhide(&urgent).await;
@@ -71,6 +72,7 @@ fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
             _ = consumer.take().await.unwrap();
         }
 
+        // One of those takes has deleted the urgent item.
         assert_eq!(env.data(&urgent), None);
     });
 }
@@ -95,6 +97,7 @@ fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
 
         // One denial is tolerated, so that a wait survives a brief change of the ACL.
         env.hide_by_acl("/a").await;
+        // Polls the wait until it has sent one check. `None` means that it is still waiting.
         while env.sent_count(OpCode::Exists) == before {
             assert_eq!(env.timeout_ms(DELIVERY_MS, &mut wait).await, None);
         }
@@ -234,12 +237,15 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
     });
 }
 
+/// After a reconnect, the cache gets no events until the server accepts `SetWatches2`. A cache that
+/// reported itself as current before then could show old data.
 #[test]
 fn a_tree_cache_is_stale_until_a_busy_server_has_set_its_watch_again() {
     run(async |env| {
         env.create_app_with_children(0).await;
         let cache = tree_cache(&env, Watches::Recursive).await;
 
+        // Each call makes the server refuse one request, so the fourth attempt succeeds.
         (0..3).for_each(|_| env.server().throttle_request(OpCode::SetWatches2));
         env.drop_connection().await;
         for refusals in 1..=3 {
@@ -377,6 +383,7 @@ fn lock_checks_do_not_starve_cache_checks() {
         // Any time will do that lets the recipes take several turns each.
         env.sleep_ms(60_000).await;
 
+        // The node is created hidden, so only a check can find it.
         env.other_client.create("/node", b"").acl(&Acl::creator_all()).await.unwrap();
         env.unhide("/node").await;
         // One interval for each of the five locks, one for the cache, and one for its pause.
@@ -411,6 +418,8 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
     }
 }
 
+/// The recipes of one client take turns to check. If a dropped cache or an unpolled wait kept its
+/// turn, the second wait would not notice the deletion in time.
 #[test]
 fn recipes_that_are_dropped_or_not_polled_delay_no_other_check() {
     run_on_3_8_and_3_9(async |env| {

@@ -90,12 +90,15 @@ fn no_watch_is_lost_among_many_on_one_path() {
     for _ in 0..sized(100, 5_000) {
         // Random input instead of a seed. The exact length does not matter.
         let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
-        // Runs the `client_server` target with all of its watches on the same path.
+        // The bytes choose the actions of a session and an in-memory server. All watches are on one
+        // path, where one server-side watch may replace another. The check panics if a watch has
+        // missed a change.
         let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));
         assert!(outcome.is_ok(), "client_server fails on {data:02x?}");
     }
 }
 
+/// A fuzz target that is missing from `TARGETS` would never have its seeds run by these tests.
 #[test]
 fn every_target_is_replayed() {
     let folders = ["fuzz_targets", "servers/fuzz_targets"].map(|folder| Path::new(FUZZ).join(folder));

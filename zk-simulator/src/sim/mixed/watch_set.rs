@@ -145,7 +145,8 @@ impl WatchSet {
     }
 
     /// Records that the owner of a persistent watch has read again, and knows all changes up to
-    /// `covered`. The read is ignored if another `Resync` event has arrived since it began.
+    /// `covered`. Ignores the read if the watch has had a newer `Resync` event, which needs a read
+    /// of its own.
     pub(super) fn finish_resync(&mut self, resync: Resync, covered: Zxid, oracle: &Oracle) {
         if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&resync.watch) {
             if stream.resyncs == resync.number {

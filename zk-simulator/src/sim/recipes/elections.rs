@@ -170,8 +170,9 @@ impl Script for Participants {
 }
 
 impl Participants {
-    /// Checks that each candidate has one node, that only the first leads, and observers agree. *At
-    /// rest* means that the run has settled. `oracle` holds all committed transactions.
+    /// Checks that there are as many nodes as candidates, that only the owner of the oldest node
+    /// leads, and that observers see this leader. Runs *at rest*: when faults have ended, and
+    /// clients have had time to finish.
     fn check_election_at_rest(&self, index: usize, oracle: &Oracle) -> Result<(), Violation> {
         let election = &ELECTIONS[index];
         let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
@@ -233,7 +234,7 @@ struct Campaign {
 }
 
 impl Worker<Participants> {
-    /// Observes elections until all processes must leave.
+    /// Observes random elections while faults happen, and then all elections until the run ends.
     async fn run_observer(self) {
         // `is_active` holds until the faults or the client have ended.
         while self.is_active() {
@@ -271,8 +272,8 @@ impl Worker<Participants> {
         shared.killed(process.number());
     }
 
-    /// Campaigns in one election after the other until faults end, and then in one until all
-    /// processes must leave.
+    /// Campaigns and withdraws repeatedly while faults happen. Then stays in one election until the
+    /// run ends, so that `check_at_rest` has candidates to check.
     async fn run_candidate(self) {
         self.create_empty_nodes(&ELECTIONS.map(|election| election.guarded)).await;
         while self.is_active() {
@@ -357,7 +358,8 @@ impl Worker<Participants> {
                     }
                     Some(_) | None => self.count("leads"),
                 }
-                // `czxid_of` asks the oracle. `None` means that the node is already deleted.
+                // The token must be the `czxid` of the leader's node. `None` means that the node is
+                // already deleted.
                 let Some(czxid) = self.czxid_of(term.path()) else { return };
                 if u64::try_from(czxid.0) != Ok(term.fencing_token().0) {
                     violation("the token is not that of the node");
@@ -401,6 +403,7 @@ impl Worker<Participants> {
             // `GiveUpNow`: a disconnect ends the leadership at once.
             _ => false,
         };
+        // `may_lead` applies only to `state`, so skip the check if that changes during the delay.
         if self.sleep(NOTIFICATION_DELAY).await.is_ok() && self.client.state() == state && candidate.is_leading() {
             self.count("leads without a link");
             self.ensure(may_lead, "policy", || format!("leads while the session is {state:?}, by {on_suspend:?}"));
@@ -442,7 +445,8 @@ impl Worker<Participants> {
         }
     }
 
-    /// Leads for one piece of work at a time.
+    /// Calls `Candidate::lead` a few times. Each call waits for leadership, and then runs `work`
+    /// until the work ends, leadership is lost, or the timeout cancels the call.
     async fn lead(&self, campaign: &Campaign) {
         for _ in 0..self.between(1, 4) {
             let length = self.millis(0, 3_000);

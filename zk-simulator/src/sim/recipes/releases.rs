@@ -380,6 +380,7 @@ impl Worker<Publications> {
         if !self.once_in(2) {
             return;
         }
+        // Records the damage first, so that `check_change` accepts the incomplete release.
         self.shared.damaged.borrow_mut().insert(name.to_string());
         self.delete_as_operator(&format!("{RELEASES}/{name}/{FIRST_SETTING}"), "damaged").await;
     }
@@ -403,6 +404,7 @@ impl Worker<Publications> {
             }
             Some(Outcome::NotApplied(_)) => {
                 self.require(!was_current, || format!("{version:?} was not published, but became current"));
+                // `check_not_reported_as_failed` uses this if the release becomes current later.
                 self.shared.not_applied.borrow_mut().insert(version.publication, self.oracle(Oracle::last));
             }
             Some(Outcome::Unknown) => self.count("outcome unknown"),

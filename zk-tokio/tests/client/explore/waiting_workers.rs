@@ -315,6 +315,8 @@ async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
     }
 }
 
+/// A waiting `take` reserves nothing. If workers were served in the order of their arrival, one
+/// whose future is no longer polled would block the others.
 #[tokio::test(start_paused = true)]
 async fn no_item_waits_for_a_worker_that_is_not_polled() {
     let mut fleet = Fleet::without_workers().await;
@@ -326,9 +328,10 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     // This worker stays busy with the first item, which leaves the second for `unpolled_take`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
-    // One extra round trip: the worker's session does not know yet what the server supports, so it
-    // holds back further requests until its first claim is answered. In the other tests, a worker
-    // has learned that by creating the queue's parent nodes. Here, `unpolled_take` created them.
+    // The worker needs one extra round trip. Its session does not know yet which operations the
+    // server supports, and holds back further requests until the first claim is answered. In the
+    // other tests, a worker finds out earlier, when it creates the queue's parent nodes. Here,
+    // `unpolled_take` has created them.
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
@@ -391,6 +394,8 @@ async fn workers_wait_on_servers_without_recursive_watches() {
     assert_eq!(fleet.put_and_measure_latency(5, SECOND * 10).await, MIN_LATENCY);
 }
 
+/// Twenty takes on one client compete for a 100 kB item. If each read the item before winning the
+/// claim, the client would receive it twenty times.
 #[tokio::test(start_paused = true)]
 async fn only_the_winner_transfers_the_data_of_an_item() {
     struct Case {
@@ -424,6 +429,8 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
     }
 }
 
+/// A periodic check that finds no change must not wake a worker. Otherwise idle workers would keep
+/// listing an unchanged queue.
 #[tokio::test(start_paused = true)]
 async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
     let fleet = Fleet::with_workers(10, Worker::ENDLESS_JOBS).await;

@@ -61,6 +61,7 @@ fn the_search_is_quick_while_a_global_session_can_be_saved() {
     let begin = pair.now;
     pair.disconnect();
     pair.connect(&Handshake::read_only());
+    // For each probe: its time since `begin`, and the pause before it. Every probe fails at once.
     let mut pauses = Vec::new();
     while pair.now.saturating_since(begin) < 3 * TIMEOUT {
         let before = pair.now;
@@ -114,6 +115,7 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     assert!(server.same_place(&found), "{server} instead of {found}");
     // If a host name has several addresses, `attempt` selects the one to dial first.
     assert_eq!(server.attempt, found.attempt, "the address that answered");
+    // `Left` means that the client itself has closed the link to the read-only server.
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
     assert_eq!(pair.take_events(), ["Connected new"]);
@@ -121,6 +123,8 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     assert_eq!(pair.session().wants_probe(), None, "the search is over");
 }
 
+/// A silent server must not block the search. The session reports a probe in `wants_probe` for as
+/// long as that connection should stay open.
 #[test]
 fn an_unanswered_probe_is_given_up_after_a_second() {
     let mut pair = on_read_only_server("a,b");
@@ -134,6 +138,7 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
     assert!(pair.session().wants_probe().is_some());
     pair.advance(MS);
     assert_ne!(pair.session().wants_probe().map(|(id, _)| id), Some(probe));
+    // The late second half must not make the session leave its server.
     pair.deliver_on(probe, b"w");
     pair.assert_no_events();
 }
@@ -158,6 +163,7 @@ fn a_client_with_one_ip_address_probes_only_after_a_server_is_added() {
         assert_eq!(pair.session().wants_probe(), None);
         pair.with_session(|session| session.set_servers(servers("10.0.0.1,b")));
         pair.run_timers();
+        // A move would add a `Suspended` event after that of the first connect.
         (pair.take_events() == ["Connected new read-only"]).then_some(pair)
     };
     let mut pair = (0..20).find_map(session_if_it_stays).expect("half of the clients stay");

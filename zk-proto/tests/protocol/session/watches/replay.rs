@@ -4,9 +4,12 @@
 //! Suppose `/a` has changed in between. The server then fires a one-shot watch on `/a` at once. It
 //! does not do so for a persistent watch, so the session gives each of those a `Resync` event.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. `register_watch` tags
-//! its watch `w`, so events read like `w: Resync /a`. The session does not decode reply bodies
-//! here, so `stat_body()` can answer any request. A *link* is one connection.
+//! Through a [`Pair`], each test plays both the application and the server. `register_watch` sends
+//! a request, answers it, and discards all events so far. It tags the watch `w`, so events read
+//! like `w: Resync /a`. `pair.watch` only submits the request: `'a'` tags that request, and the
+//! string tags its watch. The session does not decode reply bodies here, so `stat_body()` can
+//! answer any request. A *link* is one connection. `pair.reconnect()` resumes the session on a new
+//! one, and leaves the replay for the test to take and answer.
 
 use super::{persistent, recursive, register_watch, register_watch_on_missing_node};
 use crate::session::support::*;
@@ -128,6 +131,7 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
     let mut second = pair.take_requests();
     assert_eq!(second.pop().map(|request| request.op), Some(OpCode::GetData));
     let identity = |sent: &ReceivedRequest| (sent.xid, sent.op, sent.body.clone());
+    // Every frame of the first attempt, except the accepted `first[1]`.
     let expected: Vec<_> = first[..1].iter().chain(&first[2..]).map(identity).collect();
     assert_eq!(second.iter().map(identity).collect::<Vec<_>>(), expected);
     second.iter().for_each(|request| pair.answer(request, &[]));
@@ -154,6 +158,8 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
     assert_eq!(pair.take_events(), [""; 0]);
 }
 
+/// A one-shot watch that shares a persistent watch must be replayed too if the server throttles the
+/// persistent one. Otherwise the one-shot watch would miss a change during the back-off.
 #[test]
 fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     let mut pair = Pair::connected();
@@ -300,6 +306,8 @@ fn a_server_before_3_6_ends_persistent_watches_and_the_rest_are_replayed() {
     assert_eq!(sent.watch_paths().all(), ["/once"]);
 }
 
+/// The replay must skip a watch that is removed before its frame is sent. Otherwise the server
+/// would keep a watch that the application no longer has.
 #[test]
 fn watches_that_were_removed_meanwhile_are_not_set_again() {
     let mut pair = with_one_small_frame_per_transmit();
@@ -315,6 +323,7 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
         pair.flush_one_transmit(link);
     }
 
+    // After this removal, `take_requests` returns the four frames above and the rest of the replay.
     pair.with_session(|session| session.unwatch(watches[8]));
 
     let sent = pair.take_requests();

@@ -284,8 +284,9 @@ impl Worker<BarrierScript> {
         self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
-    /// Checks that a member whose `enter_timeout` has timed out was not present at an opening. The
-    /// others would have counted it, so it would have had to enter despite its timeout.
+    /// Checks that a member whose `enter_timeout` has timed out was not present when the room
+    /// opened. A member that was present counts toward `required`, and so must enter despite its
+    /// timeout.
     fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
         // The end of a session deletes the node even if the room has opened, so there is no check.

@@ -136,7 +136,8 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
     Err(entry.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
 }
 
-/// Checks a directory against the committed nodes.
+/// Checks that a directory lists exactly the committed children of `path`: each either as the
+/// stored instance, or as unreadable with the right parse error.
 fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) -> Result<(), String> {
     let view = directory.snapshot();
     if view.is_stale() {
@@ -173,9 +174,12 @@ impl Worker<Registrations> {
         Discovery::new(&self.client, BASE).expect("the path is valid")
     }
 
+    /// Picks instances of one service while faults happen. The provider must return an enabled
+    /// instance whenever its directory has one, even if the directory is stale.
     async fn pick_instances(self) {
         let service = self.choose(&SERVICES);
         let directory = self.discovery().directory(service).expect("the name is valid");
+        // Makes the directory visible to `check_at_rest` until this task ends.
         let _entry = self.shared.directories.add(&self, (service, directory.clone()));
         let strategies = [
             Strategy::Random,
@@ -223,6 +227,8 @@ impl Worker<Registrations> {
         }
     }
 
+    /// Registers, updates and ends one instance after the other. A registration that exists when
+    /// faults end stays until the run ends, so that `check_at_rest` can check it.
     async fn register_instances(self) {
         while self.is_active() {
             let entry = self.register();

@@ -41,6 +41,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(next_event(&mut watches.persistent).await, (Resync, "/kept".to_string()));
     assert_eq!(next_event(&mut watches.recursive).await, (Resync, "/tree".to_string()));
     let other = context.connect(&server.connect_string()).await;
+    // Changes each watched node through `other`, and waits for the events.
     watches.assert_all_fire(&other).await;
 }
 
@@ -73,6 +74,8 @@ fn long_path(number: usize) -> String {
     format!("/{number:0>104}")
 }
 
+/// The paths far exceed the server's default frame limit of 1 MB, so the client must restore its
+/// watches in many requests. No watch may be lost, or fire without a change.
 pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) {
     let server = context.server();
     let client = context.connect(&server.connect_string()).await;
@@ -85,6 +88,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
             watchers.push(with_timeout(pending).await.unwrap().1);
         }
     }
+    // `monitored` reads a metric from the server's `mntr` output.
     let has_all_watches = || server.monitored("zk_watch_count") == WATCH_COUNT as i64;
     assert!(has_all_watches());
     let mut states = client.states();
@@ -97,6 +101,8 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     with_timeout(client.sync("/")).await.unwrap();
 
     assert!(has_all_watches());
+    // Creates a sample of the watched nodes. Each event arrives before the reply to its create, so
+    // `events_so_far` can take it without waiting.
     let fired = [0, 1, 1_234, WATCH_COUNT / 2, WATCH_COUNT - 2, WATCH_COUNT - 1];
     for number in fired {
         let path = long_path(number);

@@ -87,7 +87,7 @@ impl Tap {
             Fault::Slow => link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => self.hide_unseen_changes(injection.variant, session, server),
             // `inject_at_request` then drops the request for `Cut`, and forwards it for `Lost` and
-            // `LateCommit`. `Outage` was handled above.
+            // `LateCommit`. `Outage` never gets here: it has returned through `begin_outage`.
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => self.is_cut = true,
             Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
