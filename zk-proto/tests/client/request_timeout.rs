@@ -188,6 +188,8 @@ fn lose_reply_and_throttle(env: &TestEnv, op: OpCode) {
     });
 }
 
+/// If the timeout comes after a write whose reply was lost, the call must report `Unknown`.
+/// Reporting "not applied" would make the caller duplicate or lose an item.
 #[test]
 fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
     run_with(with_request_timeout, async |env| {
@@ -196,10 +198,12 @@ fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
 
         lose_reply_and_throttle(&env, OpCode::Create2);
         assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        // The server still throttles every request, so it refuses this put until the timeout.
         assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
         // The items of the first put and of the `Unknown` one.
         assert_eq!(env.children("/queue").len(), 2);
 
+        // This replaces the filter, so the take's reads succeed until it sends its delete.
         lose_reply_and_throttle(&env, OpCode::Delete);
         assert!(matches!(assert_takes(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
         // The `Unknown` take has deleted its item.
@@ -256,6 +260,8 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
     });
 }
 
+/// `acquire` waits for another client, so the default timeout must not end or restart it. It must
+/// get the lock with the node (`place`) that it created before the outage.
 #[test]
 fn a_waiter_keeps_its_place_through_an_outage() {
     run_with(with_request_timeout, async |env| {

@@ -34,7 +34,8 @@ struct Reads {
     exists: usize,
 }
 
-/// Returns how many `getData` and `exists` a change causes.
+/// Returns how many `getData` and `exists` requests `env.client` sends during `change` and the
+/// following second. That second lets the client reconnect, and its caches catch up.
 async fn count_reads(env: &TestEnv, change: impl IntoFuture) -> Reads {
     let get_data_before = env.sent_count(OpCode::GetData);
     let exists_before = env.sent_count(OpCode::Exists);
@@ -185,6 +186,9 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
     });
 }
 
+/// A cache that may not read its root must report `NoAuth` instead of an empty view, and recover by
+/// itself. The root is unreadable twice: before the first read, and after the caches have synced.
+/// Unlike `run`, `run_on_3_8_and_3_9` leaves on the periodic checks that notice the second time.
 #[test]
 fn views_fail_until_they_may_read_their_root() {
     run_on_3_8_and_3_9(async |env| {
@@ -226,6 +230,8 @@ fn views_fail_until_they_may_read_their_root() {
     });
 }
 
+/// One transaction deletes members 1 and 2, and recreates 1. A group that applied each deletion at
+/// once would wrongly report that member 1 has left.
 #[test]
 fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
     // Up to 100 members are watched one by one, and more with one recursive watch.
@@ -318,6 +324,9 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
     });
 }
 
+/// One transaction deletes and recreates `/t` and its 300 children. The tree cache must read each
+/// node once, although each causes two events. The children cache must never lack a child. It uses
+/// `other_client`, so that `count_reads` does not count its reads.
 #[test]
 fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() {
     run(async |env| {
@@ -406,7 +415,8 @@ fn a_view_that_is_denied_a_child_checks_its_root() {
         create_children(env, 200, 1).await;
         let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
-        // Let both caches get past the root, and start on the children.
+        // Let the periodic checks of both caches get past the root, and start on the children.
+        // `run_on_3_8_and_3_9` leaves those checks on, unlike `run`.
         env.sleep_ms(30_000).await;
         assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 

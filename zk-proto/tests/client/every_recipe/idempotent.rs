@@ -8,7 +8,9 @@
 //!   if the caller had deleted it meanwhile. So the call returns only when no copy can arrive.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The
-//! `with_each_*` functions rerun a test, with a fault at another request each time.
+//! `with_each_*` functions run a test without faults, and then with a fault at another request each
+//! time. In their runs, a stalled server applies its late copy after 3 s. `env.has_late_write()`
+//! tells whether the current run has such a stall.
 
 use super::fault_injection::{with_each_fault, with_each_write_applied_late};
 use crate::prelude::*;
@@ -39,6 +41,9 @@ async fn check_write<T>(
     false
 }
 
+/// Each write changes what the previous one left. If a call returned before its late copy arrived,
+/// the copy could undo a later write: a late delete would remove the final "3". The 12 s of
+/// `wait_for_retries` give such a copy time to arrive.
 #[test]
 fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
     with_each_fault(async |env| {
@@ -72,7 +77,7 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 #[test]
 fn an_outage_during_the_wait_for_a_late_copy_does_not_fail_a_confirmed_write() {
     // * 0 s: the connection is lost. A stalled server holds back the write and the next handshake.
-    // * A few seconds later, the stalled handshake times out, because the session is short. The
+    // * A few seconds later, the stalled handshake times out (the session timeout is 10 s). The
     //   client reconnects, and the resend succeeds.
     // * 11 s: the outage begins.
     // * 12 s: the wait for a late copy ends (`late_write_wait`). Such a copy would have changed the
@@ -282,6 +287,8 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
     });
 }
 
+/// Every `setData` breaks the connection, and the create is submitted right after it. Only the
+/// `setData` may be blamed for the four disconnects; the create must still succeed.
 #[test]
 fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
     run(async |env| {
@@ -320,6 +327,7 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
 #[test]
 fn repeated_disconnects_make_only_a_few_writes_of_a_burst_suspects() {
     run(async |env| {
+        // Each of the first three connections breaks at the first request that the server reads.
         env.set_fault_filter(|position, _| (position < 3).then_some(Fault::Disconnect(Lost::Request)));
         let write = |client: Client| env.spawn(async move { client.set_data("/", b"").idempotent().await });
 

@@ -59,7 +59,8 @@ pub(crate) async fn timed(env: &TestEnv, future: impl IntoFuture) -> Duration {
     env.now().saturating_since(began)
 }
 
-/// As [`run_with`], but the first client connects only when the script lets it.
+/// As [`run_with`], but the first client is cut off until the script admits it, usually with
+/// `TestEnv::connect`. The second client is already connected.
 pub(crate) fn run_unconnected<F: Future>(
     version: Version,
     configure: impl FnOnce(Builder) -> Builder,
@@ -135,6 +136,9 @@ impl TestEnv {
         self.shared.server.borrow_mut()
     }
 
+    /// Replaces the fault filter. The filter gets each request of the first client with its index
+    /// in `requests()`, and returns the fault to inject, if any. A new filter does not reset the
+    /// index.
     pub(crate) fn set_fault_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
         *self.shared.filter.borrow_mut() = Box::new(filter);
     }
@@ -187,7 +191,8 @@ impl TestEnv {
         self.sleep_ms(12_000).await;
     }
 
-    /// Runs `meanwhile` while the first client has no connection.
+    /// Runs `meanwhile` while the first client has no connection. Then allows the client to
+    /// reconnect, but does not wait for that.
     pub(crate) fn while_disconnected<T>(&self, meanwhile: impl IntoFuture<Output = T>) -> impl Future<Output = T> {
         // Boxed, because an unoptimized build would fill the stack with copies of it.
         let meanwhile = Box::pin(meanwhile.into_future());
@@ -344,6 +349,7 @@ impl TestEnv {
     }
 }
 
+/// Prints the injected faults and the first 100 requests when a test fails.
 struct ReportOnPanic(Rc<Shared>);
 
 impl Drop for ReportOnPanic {

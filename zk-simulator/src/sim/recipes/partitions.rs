@@ -3,8 +3,10 @@
 //! For example, member A holds three partitions and B holds two, each under a lock. When C joins,
 //! it gets a partition only after the old holder has released it.
 //!
-//! Members join and leave at random, and two must never hold the same partition. *At rest*, after
-//! the faults have ended, every partition must have one holder, and the spread must be even.
+//! Two members must never hold the same partition. A run has three phases. In `Trouble`, faults are
+//! injected, and members join and leave at random. In `Settling`, faults have ended and the members
+//! stay. The group is then checked *at rest*: every partition in use must have one holder, and the
+//! spread must be even if members agree on the partitions. In `Leaving`, all processes end.
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! is the state that all processes have in common. The `Oracle` has the committed tree.
@@ -231,7 +233,7 @@ impl Worker<PartitionScript> {
     /// Joins and leaves again and again, mostly with the same id.
     async fn join_and_leave(self, partitioner: Partitioner, set: usize, task: usize) {
         self.create_empty_nodes(&GUARDED).await;
-        // A worker is active until the faults end, or its client does.
+        // `is_active` holds while faults are being injected and this worker's client has not ended.
         while self.is_active() {
             if let Some(member) = self.join(&partitioner, set, task) {
                 // Work as a member for a random time.
@@ -247,7 +249,8 @@ impl Worker<PartitionScript> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                // `&[PATH]` is where an injected quota or ACL may justify an error.
+                // The simulator injects quotas and ACLs. One at or below `PATH` may make `leave`
+                // fail without failing the run.
                 self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {

@@ -88,7 +88,8 @@ impl Simulation {
         self.schedule(delay, SimEvent::NextRefusal);
 
         let refusal = self.refusals.rng.choose(&self.refusals.kinds);
-        // With a generator of its own, skipping this refusal does not change later draws.
+        // The refusal's details come from a forked generator, so later refusals get the same random
+        // numbers whether or not the configuration allows this one.
         let mut rng = self.refusals.rng.fork();
         if self.config_allows_refusal(refusal) {
             // Drawing the upper bound first favours short refusals.
@@ -160,7 +161,8 @@ impl Simulation {
         servers.for_each(|server| self.ensemble.overload(server, percent, until, rng.fork()));
     }
 
-    /// Sets a hard quota on a random tree, within 2 nodes or 20 bytes of the tree's present size.
+    /// Sets a hard quota on a random tree, within 2 nodes or 20 bytes of the tree's present size,
+    /// so that writes soon hit it. Returns `None` if the draw finds no tree without a quota.
     fn set_quota(&mut self, rng: &mut Rng) -> Option<Restriction> {
         let chosen = self.choose_path(rng)?;
         // Quotas must not be nested, so they are only set on children of the root.

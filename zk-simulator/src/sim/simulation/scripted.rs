@@ -37,7 +37,8 @@ const SERVERS: &str = "zk1,zk01,zk001";
 ///
 /// When the script hangs, or a check fails that applies to every run.
 pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> T + 'static) -> Result<T, Violation> {
-    // After the `trouble` phase, the simulator ends all faults. It must cover the whole script.
+    // `trouble` is the length of a run's first phase, after which the simulator ends all faults.
+    // That phase must cover the whole script, so that the script's own faults stay in force.
     let config =
         Config { clients: 0..=0, servers: 1..=1, trouble: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
     let mut simulation = Simulation::new(seed, &config, &NoWorkload);
@@ -145,8 +146,8 @@ impl Controls {
         self.peak_ephemeral_bytes.get()
     }
 
-    /// Imitates a restart of the server: resets the connections, and refuses new ones for some
-    /// time.
+    /// Imitates a restart of the server: resets all connections but the operator's, and refuses new
+    /// ones for `downtime`. Returns when the downtime is over.
     pub async fn restart(&self, downtime: Duration) {
         self.for_each_connection(|net, id| net.cut(id, Close::Reset));
         self.net.borrow_mut().conditions.failure_percents.insert(Fault::RefusedDial, 100);

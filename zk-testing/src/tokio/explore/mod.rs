@@ -373,6 +373,8 @@ impl Exploration<'_, '_> {
         Ok(())
     }
 
+    /// Runs the test without faults, with single faults, with pairs if enabled, and without faults
+    /// again. The first run determines where single faults can go, and the limits of later runs.
     fn run_all(&mut self) -> Result<(), Failure> {
         let first = self.run_and_check(FaultPlan::default(), None)?;
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
@@ -392,7 +394,7 @@ impl Exploration<'_, '_> {
         let repeats_first_run = self.options.budget.is_none_or(|budget| budget > 2);
         self.total += usize::from(repeats_first_run);
         let single_fault_runs = self.run_single_faults(&fault_free)?;
-        // Pairs: add a second fault to each of those runs.
+        // Pairs: add a second fault to each single-fault run. The list is empty without `pairs()`.
         for (baseline, injection) in self.sample_next_faults(&single_fault_runs) {
             self.run_and_check(baseline.plan.with_fault(injection), Some(baseline))?;
         }
@@ -437,7 +439,8 @@ impl Exploration<'_, '_> {
         sample
     }
 
-    /// Keeps a run that has passed. Runs with one more fault must repeat it up to that fault.
+    /// Turns a run that has passed into a `Baseline`, whose `next_faults` are the enabled faults
+    /// that can be added. A run with an added fault must match the baseline up to that fault.
     fn baseline(&self, run: Run) -> Baseline {
         Baseline::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
     }

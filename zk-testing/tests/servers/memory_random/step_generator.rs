@@ -73,6 +73,8 @@ impl StepGenerator {
         Self { rng: Rng::new(seed), has_lost_quorum: false, current_client: 0 }
     }
 
+    /// Draws the next step. The two servers should be in the same state, so the generator looks up
+    /// existing nodes and watches only in the in-memory one, `servers.memory`.
     pub(crate) fn step(&mut self, servers: &ServerPair) -> Step {
         if self.rng.chance(15) {
             self.current_client = self.rng.below(CLIENTS);
@@ -111,7 +113,7 @@ impl StepGenerator {
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
         };
-        // All of these timeouts outlast the run.
+        // All of these timeouts outlast the run, so that no session times out on just one server.
         let timeout_ms =
             if self.rng.chance(70) { LONG_TIMEOUT_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);

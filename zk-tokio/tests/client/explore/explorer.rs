@@ -23,6 +23,8 @@ use crate::explore::{TestResult, child_count, ensure_node, explorer_with_only, s
 /// `explore` makes the run without faults twice, to check that the test is deterministic.
 const FAULT_FREE_RUNS: usize = 2;
 
+/// Sends one create per node in a run without faults. `ensure_node` retries after a fault, and
+/// accepts `NodeExists`, so this test passes in every run.
 async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {
     let client = cluster.connect().await?;
     for number in 0..nodes {
@@ -153,6 +155,8 @@ async fn first_failure_of_20_writes(cluster: Cluster) -> Option<usize> {
     None
 }
 
+/// A write with one retry survives any single fault. It fails only if a second fault hits the
+/// retry, a request that the run without faults never sends. `pairs` must find that request.
 #[test]
 fn pairs_find_what_single_faults_do_not() {
     let tries_twice = async |cluster: Cluster| -> TestResult {
@@ -189,6 +193,7 @@ fn a_loop_may_poll_through_the_outage_of_another_client() {
 /// client's fault are exempt from that limit.
 #[test]
 fn polls_do_not_count_while_a_fault_lasts() {
+    // Client 1 is `poller`. Client 2 is `client`, which is isolated at its create of `/ready`.
     Explorer::new().only("c2r1-isolated").run(async |cluster: Cluster| -> TestResult {
         let poller = cluster.reliable().connect().await?;
         let client = cluster.connect().await?;
@@ -281,6 +286,8 @@ async fn idle_workers(cluster: Cluster, checks: PeriodicChecks, seconds: u64) ->
     Ok(())
 }
 
+/// The number of runs must not depend on how long the workers idle. If each periodic check of a
+/// recipe got faults, a test that sleeps longer would need ever more runs.
 #[test]
 fn periodic_checks_are_not_injection_points() {
     let possible_runs = |budget, checks, seconds| {

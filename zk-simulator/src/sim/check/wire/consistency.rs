@@ -26,8 +26,8 @@ impl Reply<'_> {
     pub(super) fn check_consistency(&self, body: Decoder) -> Result<(), String> {
         match self.err {
             ErrorCode::Ok => self.check_success(body),
-            // Other failed writes have a transaction without effect. A throttled request has none,
-            // so its zxid belongs to an earlier request.
+            // A throttled request gets no transaction, unlike other failed writes. The zxid in its
+            // reply belongs to an earlier request, whose effect `check_failure` could blame on it.
             ErrorCode::ThrottledOp => Ok(()),
             _ => self.check_failure(),
         }

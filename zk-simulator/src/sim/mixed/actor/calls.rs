@@ -188,7 +188,8 @@ impl Actor {
         outcome
     }
 
-    /// Makes a write with a payload that identifies it in the committed history.
+    /// Makes a write, and checks the reported outcome against the committed history. `payload` is
+    /// the data that `call` writes, and identifies the write in that history.
     ///
     /// Returns `None` if the call has failed, or if `mode` has dropped or detached it.
     pub(super) async fn checked_write<R: Request, T>(
@@ -253,7 +254,8 @@ impl Actor {
 
     /// Checks that watches have fired before a reply shows the change.
     fn check_watches_fired_first(&self, server_path: &str, stat: &Stat) {
-        // That does not hold if the server has throttled the request that restores the watches.
+        // If the server has throttled `setWatches` after a reconnect, the watches are not yet
+        // restored, so a reply may show a change before its event.
         if self.process.was_set_watches_throttled() {
             return;
         }

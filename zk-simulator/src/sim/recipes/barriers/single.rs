@@ -73,9 +73,10 @@ impl Worker<BarrierScript> {
         if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 1_500 }, operate).await {
             return;
         }
-        // Faults have ended, and all waiters must pass. Other clients may still finish a `set`, so
-        // keep removing barriers. That cannot hide a barrier that reappears: `check_change` reports
-        // it. `Leaving` is the shutdown at the end of the run.
+        // `repeat_while_active` has returned because the simulator injects no more faults. Now all
+        // waiters must pass. Other clients may still finish a `set`, so keep removing barriers
+        // until the run shuts down (`Leaving`). These removals cannot hide a barrier that wrongly
+        // reappears, because `check_change` sees every committed create.
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await.is_ok() {
             // `czxid_of` returns `Some` if the node exists in the committed tree.
             for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
@@ -98,6 +99,8 @@ impl Worker<BarrierScript> {
         }
     }
 
+    /// Sets a barrier, but cancels the call after `max_polls` polls. Records in `setter` whether a
+    /// create may still be committed afterwards, which `check_change` needs to know.
     async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
         let had_unresolved_set = setter.has_unresolved_set.get();
         setter.has_unresolved_set.set(true);
@@ -146,7 +149,7 @@ impl Worker<BarrierScript> {
 
     /// Waits at random barriers, and checks that each was open at some point during the wait.
     pub(super) async fn wait_at_barriers(self) {
-        // `is_active` holds until the faults or the client have ended.
+        // `is_active` holds while faults are being injected and this client has not ended.
         while self.is_active() {
             let path = self.choose(&BARRIERS);
             let barrier = self.barrier(path);

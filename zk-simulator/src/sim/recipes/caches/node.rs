@@ -68,7 +68,9 @@ impl Script for NodeCaches {
         });
     }
 
-    /// Runs once faults have ended and clients have had time to finish.
+    /// Checks that each remaining cache shows the committed node, and that `changed` has returned
+    /// that view. This catches a lost watch or wake-up. Runs once faults have ended and clients
+    /// have had time to finish.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.final_caches.of_live_clients() {
             let (cache, reported) = &entry.value;
@@ -106,7 +108,8 @@ fn view_matches(node: Option<&CommittedNode>, view: &NodeState) -> bool {
 }
 
 impl Worker<NodeCaches> {
-    /// Caches a random node, checks a few views, drops the cache, and starts over.
+    /// Caches a random node, checks a few views, drops the cache, and starts over. Once the
+    /// simulator stops injecting faults, keeps the current cache for `check_at_rest` instead.
     async fn use_caches(self) {
         while !self.has_client_ended() {
             let path = self.choose(&NODES);

@@ -142,12 +142,13 @@ impl Worker<Holders> {
         u32::try_from(self.between(1, max as usize)).expect("it is at most a u32")
     }
 
-    /// Changes the limit, and sets it to [`MAX_LEASES`] once faults have ended.
+    /// Changes the limit of `/sem/shared` at random while faults are injected. Then sets it to
+    /// [`MAX_LEASES`], so that even a waiter that asks for that many leases can finish.
     async fn change_limit(self) {
         let client = &self.client;
         let max_leases = MAX_LEASES.to_be_bytes();
         _ = client.create(LIMIT_NODE, &max_leases).await;
-        // `is_active` holds until the faults or the client have ended.
+        // `is_active` holds while faults are being injected and this client has not ended.
         while self.is_active() {
             if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
                 return;
@@ -157,7 +158,7 @@ impl Worker<Holders> {
         }
         // `Settling` is the fault-free phase in which all waiters have to finish.
         self.reached(Phase::Settling).await;
-        // Retries until it succeeds. The first create may have failed.
+        // Retry until the limit is written. The node is missing if every earlier create failed.
         while !self.has_client_ended() {
             let is_set = client.set_data(LIMIT_NODE, &max_leases).await.is_ok();
             if is_set || client.create(LIMIT_NODE, &max_leases).await.is_ok() {
@@ -226,6 +227,8 @@ impl Worker<Holders> {
         }
     }
 
+    /// Fails the run if too many leases are held. A lease whose node was deleted does not count,
+    /// because another client may take its place before the old holder hears of the deletion.
     fn check_limit(&self, spec_index: usize) {
         let assumed_holds = &self.shared.assumed_holds;
         let path = SEMAPHORES[spec_index].path;

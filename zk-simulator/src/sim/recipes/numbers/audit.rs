@@ -66,7 +66,7 @@ impl Audit {
         // reported outcome must fit either one commit or two.
         let min_own_commits = commits - node.max_late_writes(&kinds);
         let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
-        // Fails the run if they disagree. "outcome" names the check in the report.
+        // Fails the run if no such count fits. "outcome" names the check in the report.
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {commits} times")
         });

@@ -20,6 +20,7 @@ use crate::{
 /// and `é` is not ASCII.
 const PATHS: [&str; 6] = ["/tree/a/x", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é", "/tree-top"];
 
+/// Creates `PATHS` and their ancestors. Each leaf has its own path as data.
 async fn create_tree(client: &Client) {
     for path in PATHS {
         ensure_path(client, path, None).await.unwrap();
@@ -157,6 +158,8 @@ pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext)
     assert_complete_despite_interruptions(&server, batched, count).await;
 }
 
+/// Finishes `walk` through two disconnects and a session expiry. The walk must resend its lost
+/// reads and keep its position: it returns all `count` nodes, each once, without an error.
 async fn assert_complete_despite_interruptions<N>(server: &TestServer, mut walk: TreeWalk<N>, count: usize) {
     let mut paths = Vec::new();
     while let Some(walked) = with_timeout(walk.next()).await {

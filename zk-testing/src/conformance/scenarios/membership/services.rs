@@ -65,6 +65,8 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
     assert_eq!(Discovery::new(&other, "/nothing").unwrap().services().await.unwrap(), [""; 0]);
 }
 
+/// Dropping a registration deletes only a `Dynamic` instance. The other two types stay, and an
+/// explicit `unregister` is needed to delete the static one.
 pub async fn static_instances_stay_when_their_registration_is_dropped(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
@@ -193,6 +195,7 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     provider.note_error(&all[0]);
     assert_eq!(provider.all(), all[1..]);
     assert_eq!(provider.pick().as_ref(), Some(&all[1]));
+    // Mark both instances as down. Each provider counts errors separately, so tell both.
     for found in &all {
         for provider in [&provider, &strict] {
             provider.note_error(found);
@@ -207,11 +210,14 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     let again = discovery.register(&instance("one")).unwrap();
     wait_until_registered(&again).await;
     wait_until(|| provider.all().iter().map(|found| found.id.as_str()).eq(["one"])).await;
-    // "two" is still down, but it is the only instance that passes this filter.
+    // A clone shares the error counts, so "two" is still down. It is picked anyway, because no
+    // other instance passes this filter.
     let filtered = provider.clone().filter(|instance| instance.id == "two");
     assert_eq!(filtered.pick().map(|found| found.id.clone()).as_deref(), Some("two"));
 }
 
+/// With `OnChange::Accept`, a registration adopts another client's edit, here port 99. A later
+/// `update` must keep that edit. It cannot change the service name, which is part of the path.
 pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;

@@ -62,7 +62,8 @@ pub(super) struct ClusterState {
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
     /// Recipes periodically recheck their nodes, in case the server has withheld a watch event
-    /// because of an ACL. Each handle turns that off for one client, until such an ACL may exist.
+    /// because of an ACL. `add_client` suspends a client's rechecks, and stores its handle here.
+    /// `flush` resumes them all once the server may withhold events.
     suspended_rechecks: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
@@ -296,7 +297,8 @@ impl ClusterState {
 
     /// Moves the server's output for a connection to its link, and closes it if it has ended.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
-        // The tap may inject a fault that has to expire the session.
+        // The tap may inject a fault that has to expire the session. A session cannot expire while
+        // its client skips heartbeats.
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
