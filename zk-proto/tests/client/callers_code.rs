@@ -2,7 +2,8 @@
 //! many threads.
 //!
 //! Each test plays the server through a `ScriptedServer`, which also runs the client's driver in
-//! virtual time.
+//! virtual time. Requests reach the server in `run_until_idle`. `pending_paths` lists those that it
+//! has not answered. `answer` replies to the oldest, and runs the driver again.
 
 use std::{panic::resume_unwind, task::Wake, thread};
 
@@ -28,6 +29,8 @@ impl Wake for ReentrantWaker {
     }
 }
 
+/// The client must release its mutex before it calls a waker. Otherwise, a waker that sends a
+/// request would deadlock.
 #[test]
 fn a_waker_may_use_the_client() {
     let (mut server, client) = ScriptedServer::connected();
@@ -39,6 +42,7 @@ fn a_waker_may_use_the_client() {
 
     server.answer(&data_reply("x"));
 
+    // The reply to "/a" has called the waker, whose read has now reached the server.
     assert_eq!(server.pending_paths(), ["/from-the-waker"]);
     assert!(matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
     // Cancel the waker's request, which the server never answers.
@@ -59,6 +63,8 @@ fn waker_owning_read(client: &Client, path: &str) -> Waker {
     Waker::from(Arc::new(RequestOwningWaker(Mutex::new(read))))
 }
 
+/// Dropping a request's future locks the client's mutex, to cancel the request if it is unsent. So
+/// the client would deadlock if it dropped a waker that owns such a future under that mutex.
 #[test]
 fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let (mut server, client) = ScriptedServer::connected();
@@ -126,6 +132,8 @@ impl Watched for PanickingRequest {
     }
 }
 
+/// A panic in `encode` must not leave half a frame in the send queue, where it would corrupt the
+/// next request.
 #[test]
 fn a_request_that_panics_harms_no_other() {
     let (mut server, client) = ScriptedServer::connected();
@@ -180,6 +188,7 @@ fn after_a_waker_panics_the_others_are_still_called() {
     assert!(bad.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(good.is_pending());
     server.run_until_idle();
+    // Both replies arrive in one read, so the driver has both wakers to call when the first panics.
     for request in std::mem::take(&mut server.requests) {
         server.write_reply(request.xid, ErrorCode::Ok, &data_reply("x"));
     }
@@ -187,6 +196,7 @@ fn after_a_waker_panics_the_others_are_still_called() {
     let reported = catch_unwind(AssertUnwindSafe(|| server.deliver()));
 
     assert!(reported.is_err(), "the panic propagates to the driver's caller");
+    // `result` also asserts that the task was woken.
     assert_eq!(good.result().map(|(data, _)| data), Ok("x".into()));
 }
 
@@ -219,6 +229,8 @@ fn caller(client: &Client) {
     }
 }
 
+/// Four threads make calls while this thread plays the server. A deadlock or a lost wake-up shows
+/// as a hang.
 #[test]
 fn many_threads_share_a_client() {
     let mut config = config();

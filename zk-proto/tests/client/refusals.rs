@@ -6,6 +6,7 @@
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Upper
 //! bounds on request counts check that retries back off; their exact values do not matter.
+//! `wait_for_retries` sleeps for 12 s, which outlasts a background task's longest back-off.
 
 use std::{convert::identity, mem};
 
@@ -21,7 +22,8 @@ const MAX_HOLDER_BACKOFF_MS: u64 = 5_000;
 const MAX_DELETE_BACKOFF_MS: u64 = 10_000;
 
 impl TestEnv {
-    /// Sets a hard limit for the number of nodes at and below `/a`.
+    /// Sets a hard limit for the number of nodes at and below `/a`. Creates `/a`, so a limit of 1
+    /// refuses every create below it.
     async fn set_quota(&self, nodes: usize) {
         let other = &self.other_client;
         // ZooKeeper's own format, including the odd `=;`. A limit of -1 means none.
@@ -41,6 +43,7 @@ impl TestEnv {
         self.forbid(path, Perms(0)).await;
     }
 
+    /// Lets `millis` pass. Returns how many requests `env.client` sent meanwhile, without pings.
     async fn requests_in(&self, millis: u64) -> usize {
         let before = self.requests().len();
         self.sleep_ms(millis).await;
@@ -59,6 +62,8 @@ async fn put_and_take(queue: &WorkQueue) -> Delivery {
     queue.take().await.unwrap()
 }
 
+/// A dropped guard deletes its node in the background. The server throttles the first delete, so
+/// without a retry the lock would stay taken until the session ends.
 #[test]
 fn a_dropped_guard_whose_delete_is_throttled_releases_the_lock() {
     run(async |env| {
@@ -138,6 +143,8 @@ fn a_holder_that_may_not_read_its_node_holds_the_lock_and_learns_of_its_loss() {
     });
 }
 
+/// After a refused delete, a recipe returns the error, and the client keeps retrying in the
+/// background. `undeleted_nodes` counts each such node once, however many retries fail.
 #[test]
 fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
     run(async |env| {
@@ -227,6 +234,8 @@ fn a_client_with_many_undeleted_nodes_retries_twenty_a_second_at_most() {
     });
 }
 
+/// `close` must not wait for a background delete that keeps failing. The lock's node is ephemeral,
+/// so the server deletes it with the session.
 #[test]
 fn an_undeleted_node_does_not_delay_the_end_of_its_client() {
     run(async |env| {
@@ -378,8 +387,8 @@ fn a_barrier_waiter_does_not_trust_a_read_only_server() {
     });
 }
 
-/// Starts a candidate, a kept node and a consumer, and checks that they resume after
-/// `admit_writes`.
+/// Starts a candidate, a kept node and a consumer while the server refuses creates below `/a`. None
+/// may give up: each must succeed after `admit_writes` has ended the refusals.
 async fn waiters_resume(env: TestEnv, admit_writes: impl AsyncFnOnce(&TestEnv)) {
     let candidate = LeaderLatch::new(&env.client, "/a/election").unwrap().campaign();
     let kept = KeptNode::new(&env.client, "/a/kept").unwrap().keep();

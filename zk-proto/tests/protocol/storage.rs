@@ -170,6 +170,8 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     }
 }
 
+/// A digest is a hash of the whole tree. Equal digests show that the replay has built the same tree
+/// as the server.
 #[test]
 fn digests_are_those_of_the_server() {
     let mut tree = Tree::fresh(Scope::All);
@@ -186,6 +188,8 @@ fn digests_are_those_of_the_server() {
     assert_eq!(decode_snapshot(&read_file(V3_4, "snapshot.14")).unwrap().1, SnapshotEnd::default());
 }
 
+/// If earlier logs are missing, a node's first change must report its previous state as unknown,
+/// not as absent. The next change knows the data that the first has written.
 #[test]
 fn a_node_is_unknown_before_its_first_logged_change() {
     let records = records(V3_9);
@@ -235,6 +239,8 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
     }
 }
 
+/// Cuts a log at every length. The records before the cut must be unchanged, and the decoder must
+/// report `Truncated` unless the rest looks like a complete, shorter log.
 #[test]
 fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
     let whole = read_file(V3_9, "log.1");
@@ -265,6 +271,8 @@ fn a_truncated_snapshot_is_refused_unless_it_looks_like_an_older_format() {
     assert_eq!(accepted, 2);
 }
 
+/// A server preallocates its log with zeros, so a crash in the middle of a write leaves a record
+/// that ends in zeros. The decoder must report that record, and not skip it as padding.
 #[test]
 fn a_half_written_record_is_reported_as_damaged() {
     let whole = read_file(V3_9, "log.1");

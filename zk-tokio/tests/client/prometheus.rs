@@ -25,6 +25,8 @@ fn scrape(client: &Client) -> BTreeMap<String, f64> {
     samples(&client.metrics().to_prometheus())
 }
 
+/// Prometheus computes an increase from two samples. If a counter first appeared with the value 1,
+/// an alert would miss its first event.
 #[tokio::test(start_paused = true)]
 async fn counters_are_zero_before_their_first_event() {
     let cluster = Cluster::new();
@@ -34,6 +36,7 @@ async fn counters_are_zero_before_their_first_event() {
     // Cause one event for each counter: a server error, a disconnect that loses a write's reply,
     // and a session expiry.
     client.get_data("/missing").await.unwrap_err();
+    // The server applies the next `setData`, and closes the connection instead of replying.
     cluster.cut_after(OpCode::SetData);
     client.set_data("/", b"").await.unwrap_err();
     // Each sleep lets the client connect again. Any time that is long enough would do.
@@ -121,6 +124,8 @@ async fn labels_that_would_make_the_page_invalid_are_refused() {
     assert_eq!(page.to_string(), before);
 }
 
+/// An alert on a misspelled or renamed series never fires. So each `zk_` name in the `expr:` lines
+/// of the guide must be on the page.
 #[tokio::test(start_paused = true)]
 async fn a_new_client_exports_every_series_of_the_guides_alert_rules() {
     let cluster = Cluster::new();

@@ -65,6 +65,7 @@ fn the_session_moves_when_the_records_change() {
     assert_ne!(driven.net.dialled().last().unwrap(), "10.0.0.1:1");
 }
 
+/// A DNS outage must not empty the server list or cause a reconnect.
 #[test]
 fn records_that_are_gone_change_nothing() {
     let mut driven = start_with_records("h1:1");
@@ -83,6 +84,7 @@ fn records_that_are_gone_change_nothing() {
     assert_eq!(driven.net.dialled().len(), 1);
 }
 
+/// The SRV name does not exist when the client starts, so its first lookups fail.
 #[test]
 fn records_are_looked_up_until_there_are_any() {
     let mut driven = DrivenClient::new(three_hosts(), config());
@@ -96,6 +98,8 @@ fn records_are_looked_up_until_there_are_any() {
     assert_eq!(driven.net.dialled(), ["10.0.0.3:1"]);
 }
 
+/// The SRV records name `h1` throughout. A refresh must not overwrite a fixed server list with
+/// them, but a new `dns-srv://` list must look them up at once.
 #[test]
 fn set_servers_stops_and_restarts_the_lookups() {
     let mut driven = start_with_records("h1:1");

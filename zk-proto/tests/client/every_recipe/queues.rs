@@ -10,6 +10,9 @@
 //! also loses requests and sessions.
 //!
 //! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
+//! If an injected fault makes a call fail, `none_if_injected_error` returns `None`, and
+//! `retry_once` repeats the call. Both panic on any other error. `wait_for_retries` sleeps for 12 s
+//! of virtual time, so that background cleanup can finish.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -21,7 +24,6 @@ impl TestEnv {
     /// child.
     async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
-        // `retry_once` retries after an injected error, and panics on any other.
         let result = self.retry_once(&put).await;
         assert!(result == Put::Done || (result == Put::Unknown && self.has_lost_connection()), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {
@@ -108,6 +110,8 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
     }
 }
 
+/// A take deletes the item's node. After a lost reply, a missing node does not show which consumer
+/// has deleted it. The take may then return the item as `Taken::Unknown`.
 #[test]
 fn a_take_says_whether_it_has_the_item() {
     for is_exact in [false, true] {
@@ -132,6 +136,8 @@ fn a_take_says_whether_it_has_the_item() {
     }
 }
 
+/// A caller cancels a take after the server has deleted the item's node. No consumer has received
+/// the item, so it would be lost unless the client stored it again in the background.
 #[test]
 fn a_dropped_take_puts_its_item_back() {
     with_each_refusal_or_write_fault(async |env| {

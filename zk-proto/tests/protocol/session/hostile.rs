@@ -66,6 +66,8 @@ fn trailing_bytes_after_a_record_are_ignored() {
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeCreated /a"]);
 }
 
+/// A length prefix alone must not make the session allocate the whole frame, or a server could
+/// exhaust its memory with a few bytes. Once the body arrives, the buffer must grow in few steps.
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
     // Drive a session without a `Pair`, whose own allocations would distort the measurement. Send
@@ -120,6 +122,8 @@ fn a_path_of_a_million_levels_does_not_take_quadratic_time() {
     assert_eq!(pair.take_events(), [format!("w: NodeDataChanged {deep}")]);
 }
 
+/// Collects the `Debug` output of values that hold a session password, digest credentials or a SASL
+/// token. A derived `Debug` on their raw bytes would leak them into logs.
 #[test]
 fn debug_output_contains_no_secrets() {
     // The first is the password that the server assigns in `Handshake::default()`.

@@ -80,7 +80,7 @@ impl Ensemble {
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
         let Some(member) = self.members.get_mut(from) else { return };
         for forwarded in member.replica.take_requests_to_forward() {
-            // An injected stall may hold the request back: see `stall.rs`.
+            // An injected stall holds back one session's next write, and all its later requests.
             let passed = match &mut member.stall {
                 Some(stall) => stall.pass_or_hold(forwarded),
                 None => Some(forwarded),
@@ -148,6 +148,8 @@ impl Ensemble {
         match message {
             ToLeader::ForwardedRequest(forwarded) => self.handle_forwarded_request(from, forwarded),
             ToLeader::Late(forwarded) => {
+                // The request was held back by a stalled server while its session moved. The leader
+                // handles it like any other; only the history marks its transaction as late.
                 let first_new = self.history.len();
                 self.handle_forwarded_request(from, forwarded);
                 for transaction in &mut self.history[first_new..] {
@@ -241,6 +243,8 @@ impl Ensemble {
         member.from_leader.send(self.now + delay, message);
     }
 
+    /// Expires each session whose timeout has passed. An expiry is a transaction, so no session
+    /// expires without a leader that has a majority.
     pub(super) fn expire_overdue(&mut self) {
         while self.can_commit() {
             let Some(txn) = self.committed.propose_expiry(self.now) else { return };

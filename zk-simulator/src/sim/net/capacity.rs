@@ -181,6 +181,8 @@ impl Net {
                     }
                 }
             }
+            // `send` keeps the bytes in order, so a read cannot overtake a write that waits for the
+            // disk. It returns `None` if this direction is closed or loses the bytes.
             if let Some(at) = connection.to_server.send(bytes.split_to(count), done_at + connection.latency) {
                 self.event_queue.add(at, SimEvent::ArriveAtServer(id));
             }
@@ -207,7 +209,8 @@ impl Net {
         }
     }
 
-    /// Checks that each connection can transfer its held replies within `HELD_SECONDS`.
+    /// Checks that each connection can transfer its held replies within `HELD_SECONDS`. This
+    /// catches a client that requests data much faster than it can receive it.
     pub(crate) fn check_held_replies(&self) -> Result<(), Violation> {
         let limit = self.capacity.map_or(usize::MAX, |capacity| capacity.bytes_per_second * HELD_SECONDS);
         self.connections.values().try_for_each(|connection| {

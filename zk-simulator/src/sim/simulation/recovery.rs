@@ -55,13 +55,16 @@ impl Simulation {
         self.net.borrow_mut().record_unreachable_for_all();
     }
 
-    /// Tells the checker that a server reports heartbeats again, unless it has another fault.
+    /// Tells the checker that a server passes its clients' heartbeats on to the leader again. A
+    /// server can be both crashed and isolated, so both faults must have ended.
     fn record_if_rejoined(&mut self, server: usize) {
         if !self.crashed.contains(&server) && !self.isolated.contains(&server) {
             self.net.borrow_mut().checker.heartbeats.record_server_rejoined(server);
         }
     }
 
+    /// Ends the fault phase. The rest of the run has healthy servers and a healthy network, so the
+    /// checks can require that clients recover.
     pub(super) fn end_all_faults(&mut self) {
         self.net.borrow_mut().trace_line(|| "everything heals".to_owned());
         self.have_faults_ended = true;

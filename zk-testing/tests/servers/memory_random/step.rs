@@ -185,7 +185,8 @@ impl Body {
         }
     }
 
-    /// Returns whether it creates, changes, deletes or checks a node whose path has this prefix.
+    /// Returns whether the request creates, changes, deletes or checks a node whose path has this
+    /// prefix.
     pub(crate) fn touches(&self, prefix: &str) -> bool {
         let begins = |path: &Option<Text>| path.as_ref().is_some_and(|path| path.starts_with(prefix));
         match self {
@@ -217,12 +218,12 @@ impl Body {
     }
 
     /// Returns whether this is a `createContainer` with an ephemeral mode. A real server creates a
-    /// container, but requests pipelined behind this one see an ephemeral node.
+    /// container, but requests pipelined after this one see an ephemeral node.
     pub(crate) fn is_ephemeral_container(&self, op: OpCode) -> bool {
         matches!(self, Self::Create(request) if op == OpCode::CreateContainer && request.mode.is_ephemeral())
     }
 
-    /// Returns whether its path, or that of any of its parts, is null.
+    /// Returns whether the request's path, or that of any of its parts, is null.
     /// This check is meant for the parts of a multi, and ignores the paths of watch requests.
     pub(crate) fn has_null_path(&self) -> bool {
         match self {

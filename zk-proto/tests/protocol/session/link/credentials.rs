@@ -25,11 +25,15 @@ fn credentials_are_sent_in_order_before_any_request() {
 
     let secrets: Vec<_> = packets.iter().map(|packet| packet.auth.as_bytes()).collect();
     assert_eq!(secrets, [&b"a:1"[..], b"", b"b:2"]);
+    // The session holds back the read until the server has accepted all three credentials. The two
+    // from the configuration have no tag, so only `b` reports a result.
     (0..3).for_each(|_| pair.deliver(&auth_ok_reply()));
     assert_eq!(pair.take_events(), ["b: Ok", "Connected new"]);
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
 }
 
+/// A server answers an auth packet at once, even while earlier requests are in its pipeline. The
+/// session must not take that for a reply out of order.
 #[test]
 fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
     let mut pair = Pair::connected();
@@ -65,6 +69,8 @@ fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
     assert_eq!(pair.session().config().auth.len(), 1);
 }
 
+/// A server keeps credentials per connection. So a repeated `add_auth` succeeds at once if the
+/// current connection has accepted them. After a disconnect, it waits for the next auth reply.
 #[test]
 fn credentials_that_are_added_twice_are_sent_once() {
     let mut pair = Pair::connected();
@@ -164,6 +170,7 @@ fn an_answer_to_credentials_that_were_not_presented_causes_a_disconnect() {
     // An auth reply before the auth packet was sent, or another reply where the auth reply is due.
     for (is_sent, xid) in [(false, AUTH_XID), (true, PING_XID), (true, 1)] {
         let mut pair = Pair::after_handshake(config.clone(), &Handshake::default());
+        // The connect request is answered, but the auth packet counts as sent only after `flush`.
         if is_sent {
             pair.flush();
         }
@@ -184,6 +191,8 @@ fn credentials_may_fill_a_frame_to_the_last_byte() {
     assert_eq!(pair.next_frame().map(|frame| frame.len()), Some(limit));
 }
 
+/// `add_auth` repeats credentials from the configuration while their auth packet is in flight. The
+/// call must not succeed just because the session knows them: the server may still refuse.
 #[test]
 fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
     let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("b", "2"))));

@@ -24,7 +24,8 @@ use crate::sim::mixed::doubles::UnsupportedRequest;
 const SECRET: &str = "/secret";
 
 impl Actor {
-    /// Makes a random call on the protected node.
+    /// Makes a random call on the protected node. Results are discarded: whether a call is refused
+    /// depends on the client's credentials, and on the ACL that any actor has set last.
     pub(super) async fn protected_call(&self) {
         let sees_whole_tree = self.client.root().is_none();
         if !sees_whole_tree {

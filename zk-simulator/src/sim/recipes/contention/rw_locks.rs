@@ -86,6 +86,8 @@ struct HolderCount {
 }
 
 impl Holders {
+    /// Counts the holders of one lock whose nodes still exist. A client learns of its node's
+    /// deletion only later, and the next holder may rightly have the lock by then.
     fn count_holders(&self, index: usize, oracle: &Oracle) -> HolderCount {
         let holds = self.assumed_holds.with_existing_node(oracle);
         let of_lock = || holds.iter().filter(|hold| hold.index == index);
@@ -193,6 +195,7 @@ impl Worker<Holders> {
                 _ if began_as_writer => self.write_fencing_token(acquired.guard(), GUARDED[index]).await,
                 _ => {}
             }
+            // Holds the lock for a random time of up to 3 s, or until the guard reports its loss.
             if let Ok(loss) = self.timeout_up_to_ms(3_000, acquired.guard().lost()).await {
                 self.count_loss(loss);
             }

@@ -82,6 +82,8 @@ pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: Te
     assert_eq!(view.trouble, None);
 }
 
+/// Dropping the last clone of a cache must remove its watch from the server, even for an absent
+/// node. `watched_paths` asks the server with `wchc`, so its paths include the scenario's chroot.
 pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();
@@ -113,6 +115,7 @@ pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestConte
     client.create("/node", b"last").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();
     wait_for_fresh_view(&cache).await;
+    // The node never has this data, so only the end of the client can end this wait.
     let waiting = context.spawn({
         let cache = cache.clone();
         async move { cache.when(|view| (view.data()? == "never").then_some(())).await }

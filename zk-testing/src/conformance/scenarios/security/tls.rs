@@ -180,6 +180,8 @@ pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context:
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
     // The client accepts replies of up to 10,000 bytes, and then reads a longer child list.
     let client = with_timeout(builder.limits(load::small_reply_limits()).connect()).await.unwrap();
+    // The reads of that list must fail, the reads around them succeed, and the connection stay
+    // open.
     load::assert_only_large_replies_fail(&client).await;
 }
 
@@ -219,8 +221,10 @@ pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(con
     client.create("/secure", b"").await.unwrap();
 }
 
+/// `link_timeout` limits one connection attempt, including its TLS handshake. Otherwise, one silent
+/// server would use up the whole `connect_timeout`.
 pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
-    // This server accepts connections, and sends nothing.
+    // The kernel completes TCP handshakes for this listener, but nothing answers the TLS handshake.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let tls = Tls::builder().roots(Authority::new("the test's authority").pem()).build().unwrap();
     let servers = listener.local_addr().unwrap().to_string();
@@ -229,6 +233,7 @@ pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
     let error = with_timeout(builder.connect_timeout(Duration::from_millis(600)).connect()).await.unwrap_err();
 
     assert!(matches!(error, Error::Connect(_)), "{error}");
+    // Each attempt has left a connection in the listener's backlog.
     listener.set_nonblocking(true).unwrap();
     let attempts = std::iter::from_fn(|| listener.accept().ok()).count();
     assert!(attempts > 1, "the first attempt was not given up: {error}");

@@ -154,6 +154,8 @@ impl ChildWatches {
         Self { persistent, one_shot }
     }
 
+    /// Creates three children that only `creator` may read. The persistent watch must fire for
+    /// each, and the one-shot watch for the first.
     async fn assert_hidden_children_fire(&mut self, creator: &Client, node: &str) {
         for number in 0..3 {
             creator.create(&format!("{node}/hidden-{number}"), b"").acl(&Acl::creator_all()).await.unwrap();
@@ -163,6 +165,8 @@ impl ChildWatches {
     }
 }
 
+/// On a server before 3.9, a `removeWatches` for a dropped one-shot watch would also affect the
+/// persistent watch on its path. The persistent watcher must still get data and child events.
 pub async fn a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();

@@ -85,9 +85,11 @@ impl History {
                 moved_from.as_deref().and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
             // Only a queue with `max_claims` diverts items, so the zeros are mere fallbacks.
             let max_claims = max_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
+            // The count includes the claim of the worker that diverts the item.
             let has_too_many_claims = claims.is_some_and(|claims| claims > max_claims);
             ensure(has_too_many_claims, "diverted", || format!("{} is there after {claims:?} claims", change.path))?;
         } else if is_entry && moved_from.is_none() {
+            // A new entry is a put, unless it replaces an old entry, as in a requeue.
             item.times_put += 1;
             ensure(item.times_put <= 1 || item.may_duplicate, "put twice", || {
                 format!("{} has been put before", change.path)
