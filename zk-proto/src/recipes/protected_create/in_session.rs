@@ -20,7 +20,7 @@ use crate::{
         guid::Guid,
         lost_write::{LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
         node_to_delete::NodeToDelete,
-        parents::{ensure_ancestors, with_parents},
+        parents::{ensure_parents_for_create, with_parents},
         protected::OwnNode,
         search,
         session::retry_throttled,
@@ -106,7 +106,7 @@ impl ProtectedCreate<'_> {
             return create().await;
         }
         let (parent, _) = split_path(path);
-        let create_parents = || ensure_ancestors(client, parent, request.acl, self.parents_acl);
+        let create_parents = || ensure_parents_for_create(client, parent, request.acl, self.parents_acl);
         with_parents(create_parents, create).await
     }
 }

@@ -48,7 +48,7 @@ pub async fn ensure_path(client: &Client, path: &str, acl: Option<&[Acl]>) -> Re
 
 /// Creates `parent` and the nodes above it as `Call::parents` does for a node with this `acl`. If
 /// `parents_acl` is given, they all get exactly that ACL.
-pub(in crate::recipes) async fn ensure_ancestors(
+pub(in crate::recipes) async fn ensure_parents_for_create(
     client: &Client,
     parent: &str,
     acl: Option<&[Acl]>,

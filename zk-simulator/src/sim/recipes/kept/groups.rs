@@ -48,7 +48,7 @@ workload! {
         "conflict",
         // An operator deleted a member's node.
         "disturbed",
-        // A member left without awaiting `leave` to its end.
+        // A member was dropped without a call of `leave`.
         "dropped",
         "event: Joined",
         "event: Left",
