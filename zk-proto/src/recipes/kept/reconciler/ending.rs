@@ -49,8 +49,8 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Returns whether the server refused the last step, and there is no node to delete. A
-    /// persistent node may remain from an earlier session, so it never qualifies.
+    /// Returns whether the server refused the last step, and this session has neither seen nor
+    /// written the node. Then no ephemeral node exists. A persistent one may be older.
     fn is_refused_without_node(&self) -> bool {
         self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.is_seen_or_maybe_written
     }
@@ -85,7 +85,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // `Naming` says which paths a late create can produce. `except` would spare a node in use.
+        // Without a known path, a late create can have any sequence number.
         let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Sequential { except: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -165,7 +165,7 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Writable => self.move_to_probed(&probe.server),
             // This server would refuse the session, so no search may move there. If all servers are
             // behind, the session ends.
-            Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
+            Answer::Serving(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
             // A preferred server is available and up to date.
             Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
             // All servers kept closing handshakes, so the session suspected that they are behind.

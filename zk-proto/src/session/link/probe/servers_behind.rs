@@ -11,7 +11,7 @@ use crate::{
     session::{Session, error::End},
 };
 
-/// Probes begin after this many rounds (one dial of each server) with only closed handshakes.
+/// Probes begin after this many rounds (one dial of each host name) with only closed handshakes.
 const MIN_ROUNDS: u32 = 3;
 
 /// Counts consecutive connections that servers closed without answering the handshake.
@@ -38,9 +38,11 @@ impl<T, W: Clone> Session<T, W> {
         closed.count += 1;
 
         let rounds = closed.count / round_len;
-        let addresses = self.rotation.servers_per_name();
+        // One host name can stand for several servers. So compare the name and port, and also the
+        // index of the address that was dialled.
+        let address_count = self.rotation.servers_per_name();
         let is_same_address = |other: &Server| {
-            other.same_place(&server) && other.first_address(addresses) == server.first_address(addresses)
+            other.same_place(&server) && other.first_address(address_count) == server.first_address(address_count)
         };
         let is_known_behind = closed.behind.iter().any(is_same_address);
         let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
@@ -49,7 +51,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    pub(super) fn note_server_behind(&mut self, server: Server) {
+    /// Records a probe's answer that `server` is behind, and ends the session if all servers are.
+    pub(super) fn handle_server_behind(&mut self, server: Server) {
         let Some(closed) = &mut self.closed_handshakes else { return };
         closed.behind.push(server);
         let all_addresses = self.rotation.len() * self.rotation.servers_per_name();
