@@ -10,8 +10,8 @@
 //! also loses requests and sessions.
 //!
 //! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
-//! If an injected fault makes a call fail, `none_if_injected_error` returns `None`, and
-//! `retry_once` repeats the call. Both panic on any other error. `wait_for_retries` sleeps for 12 s
+//! If an injected refusal or expiry makes a call fail, `none_if_injected_error` returns `None`, and
+//! `retry_once` retries the call. Both panic on any other error. `wait_for_retries` sleeps for 12 s
 //! of virtual time, so that background cleanup can finish.
 
 use zk_proto::code::OpCode::{self, Check, Create2};

@@ -10,7 +10,7 @@ use crate::run::{Fallible, Run, ensure, with_background};
 const MID_WORK_MS: usize = 102;
 
 /// Eight concurrent clients each win the election four times. A leader works for 10 ms, and leaves
-/// the election by dropping its candidate.
+/// the election by dropping its candidate. The run's scale multiplies the number of clients.
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();

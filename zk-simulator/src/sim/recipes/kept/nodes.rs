@@ -64,7 +64,7 @@ workload! {
         "replaced in one transaction",
         "sequential",
         "set",
-        // `presence` is `None` unless the handle's state is `Present`.
+        // A task set new data while the handle was not `Present`.
         "set while away",
         "stolen",
         "waited until it was free",
