@@ -8,6 +8,7 @@
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! is the state that all processes have in common. The `Oracle` has the committed history.
+//! [`script`](crate::sim::recipes::script) explains the other terms of a workload.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
+//! [`script`](crate::sim::recipes::script) explains the other terms of a workload.
 
 use zk_proto::{
     client::Error,

@@ -14,6 +14,7 @@
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! is the state that all processes have in common.
+//! [`script`](crate::sim::recipes::script) explains the other terms of a workload.
 
 mod deliveries;
 mod history;
