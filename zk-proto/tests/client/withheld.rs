@@ -4,13 +4,25 @@
 //! a barrier is hidden and then deleted. A waiter that relied on its watch would wait forever. So
 //! recipes periodically *check* their nodes with `exists`.
 //!
-//! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout. A
-//! recipe also pauses for up to half an interval before it asks for a check. So with `n` nodes, a
-//! change is found within `n + 1` intervals. `MAX_DETECTION_MS` is that bound for four nodes. Tests
-//! in which a request is refused allow twice as long, for the retry.
-//!
 //! These tests cover special cases, throttled servers and the cost of checks. The basic case for
-//! each recipe is in `every_recipe::withheld_events`. Nodes are hidden only from `env.client`.
+//! each recipe is in `every_recipe::withheld_events`.
+//!
+//! # Clients
+//!
+//! * `env.client` is under test. Nodes are hidden only from it.
+//! * `env.other_client` sets up, hides and changes nodes.
+//! * `owner`, in closures, is a temporary third client whose new nodes are hidden from the start.
+//!
+//! # Timing
+//!
+//! * By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
+//! * Recipes take turns to check a node. Each lock has its own turn, and all caches share one.
+//! * A recipe pauses for up to half an interval before it asks for a check. Bounds allow one more
+//!   interval for that.
+//! * So if a node is checked every `n` turns, a change is found within `n + 1` intervals.
+//!   `MAX_DETECTION_MS` is that bound for four nodes. Tests in which a request is refused allow
+//!   twice as long, for the retry.
+//! * `DELIVERY_MS` is long enough for requests and events to arrive, and far below an interval.
 
 use crate::{
     hidden_nodes::{CHECK_INTERVAL_MS, DELIVERY_MS, MAX_DETECTION_MS, default_builder, run_on, run_on_3_8_and_3_9},
@@ -83,7 +95,6 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
     Barrier::new(&env.other_client, "/a").unwrap().set().await.unwrap();
     let barrier = Barrier::new(&env.client, "/a").unwrap();
     let mut wait = Box::pin(async move { barrier.wait().await.map_err(|error| error.code()) });
-    // `DELIVERY_MS` is long enough for requests to arrive, and far below a check interval.
     assert_eq!(env.timeout_ms(DELIVERY_MS, &mut wait).await, None);
     wait
 }
@@ -284,8 +295,10 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
     }
 }
 
-/// Counts the `exists` requests during `millis`. Asserts that the only other requests are `syncs`
-/// syncs. `env.requests()` does not include pings.
+/// Lets the setup's requests arrive, then returns the number of checks in the next `millis` ms.
+///
+/// `syncs` is the expected number of `sync` requests in that time. Any other request fails the
+/// test, except for pings, which `env.requests()` does not include.
 async fn count_checks(millis: u64, syncs: u64, env: &TestEnv) -> u64 {
     env.sleep_ms(DELIVERY_MS).await;
     let before = env.requests().len();
@@ -327,8 +340,8 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
     //
     // * A client with locks sends 8 syncs, to verify that its server still reaches the leader.
     // * A client without recipes sends 4 pings. Checks keep the session alive, and so replace them.
-    // * The interval allows 6 checks. A single lock makes fewer, because no other recipe uses the
-    //   time in which it pauses.
+    // * A client sends at most 6 checks, one per interval. A single lock sends at most 5: it pauses
+    //   before each check, and no other recipe checks meanwhile.
     const PINGS_WITHOUT_RECIPES: u64 = 4;
     const TIMEOUTS: u64 = 20;
     let cases = [
@@ -348,6 +361,7 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
             let checks = count_checks(TIMEOUTS * timeout_secs * 1_000, TIMEOUTS * syncs, env).await;
 
             let pings = env.client.metrics().heartbeats.count() - pings_before;
+            // Checks replace pings, so they must be at least as frequent as pings would be.
             assert!(checks >= TIMEOUTS * PINGS_WITHOUT_RECIPES, "{checks} checks");
             assert!(checks + pings <= TIMEOUTS * max_checks_and_pings, "{checks} checks, {pings} pings");
         });
@@ -361,13 +375,13 @@ fn detection_takes_one_more_interval_per_lock_and_one_for_all_caches() {
             let _caches = if has_caches { Some(watch_200_nodes(env).await) } else { None };
             for round in 0..10 {
                 let guards = hold_locks(env, locks).await;
-                // Vary where in the cycle of checks the deletion falls.
+                // Each round waits 4/3 of an interval longer. The whole interval varies whose turn
+                // it is at the deletion, and the extra third varies the moment within that turn.
                 env.sleep_ms(CHECK_INTERVAL_MS * round * 4 / 3).await;
 
                 env.delete_hidden(guards[0].path()).await;
 
-                // Recipes take turns to check a node. Each lock has its own turn, and all caches
-                // share one. One more interval covers the pause.
+                // The pause, a turn for each lock, and one turn for all caches.
                 let intervals = 1 + locks + u64::from(has_caches);
                 assert_eq!(env.timeout_ms(CHECK_INTERVAL_MS * intervals, guards[0].lost()).await, Some(Loss::Removed));
             }

@@ -1,19 +1,17 @@
 //! The tuned numbers that pace reconnecting, as fractions of the session timeout.
 //!
-//! After a disconnect, the client has to reach a server before the session expires. Fixed time
-//! limits do not work for that. Waiting 5 s for a dead server is harmless with a session timeout of
-//! 60 s, but loses a session with a timeout of 4 s.
+//! An attempt to reconnect, including the handshake, may take `budget / (servers + 1)`. The
+//! *budget* is the session's remaining time, minus a reserve. A fixed limit would not work: waiting
+//! 5 s for a dead server is harmless with a session timeout of 60 s, but loses a 4 s session.
 //!
-//! So [`time_left`](super::time_left) divides the session's remaining time, minus a reserve, among
-//! the servers. That time is the *budget*. An attempt to connect includes the handshake. In a
-//! *round*, each server gets one attempt. With three servers and a budget of 6 s:
+//! A *round* is one attempt at each server. With three servers and a budget of 6 s:
 //!
 //! * Each of the three attempts may take 1.5 s, which leaves 1.5 s for a retry.
 //! * If the attempts fail quickly, the next round starts within 3 s, half of the budget.
 //! * The back-offs within a round share a quarter of those 3 s, so each takes at most 250 ms.
 //!
-//! The client computes these limits anew before each attempt and each back-off, so they shrink with
-//! the budget. This file has their lower and upper bounds. The times in parentheses are for the
+//! [`time_left`](super::time_left) recomputes these limits before each attempt and back-off, so
+//! they shrink with the budget. This file has their bounds. The times in parentheses are for the
 //! default session timeout of 10 s.
 
 use core::time::Duration;
@@ -52,15 +50,15 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 /// to succeed.
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
-/// The minimum time limit for an attempt (500 ms).
+/// The minimum time limit for an attempt at the only server, or at one that is not silent (500 ms).
 ///
-/// A *silent* server, which did not answer its last attempt, can get less unless it is the only
-/// server. All silent servers together get only one server's share of the budget.
+/// A server is *silent* if it did not answer its last attempt. All silent servers together get one
+/// server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
-/// On a slow network, the client extends an attempt's time limit up to this (1 s).
+/// How far the client extends a short time limit on a slow network (1 s). Longer limits stay.
 ///
-/// An attempt gets at least twice the time that the previous connection took to become ready.
+/// The client raises the limit to twice the time that the previous connection took to become ready.
 /// Without this cap, one slow handshake would use up the time for the other servers.
 pub(super) const MAX_EXTENDED_ATTEMPT: Fraction = Fraction::one_over(10);
 
@@ -89,12 +87,12 @@ pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(4
 /// `docs/guarantees.md`, section "Outages", assumes that connecting takes at most this long.
 pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
-/// An attempt at the only server ends this long before the guards expire (500 ms), which leaves
-/// time for one more attempt.
+/// An attempt at the only server ends this long before the guards expire (500 ms), to leave time
+/// for one more. If that conflicts with the minimum below, the minimum wins.
 pub(super) const SINGLE_SERVER_GUARD_RESERVE: Fraction = MIN_ATTEMPT;
 
-/// A client with guards never shortens an attempt at the only server to less than this (2.5 s). The
-/// server may just be slow, and there is no other server that could use the saved time.
+/// Guards never shorten an attempt at the only server below this (2.5 s), though the session's
+/// remaining time can. The server may just be slow, and no other could use the saved time.
 pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
 
 // After a takeover: the client resumes a session of another process. It does not know how much time
@@ -109,14 +107,13 @@ pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::
 // After expiry: the session is gone, unless the whole ensemble was down.
 //
 // A restarted ensemble keeps its old sessions for one more timeout. To resume the session then, the
-// client has to complete a round within that time. Even if every attempt times out, the attempts
-// (5 s + 2.5 s) and back-offs (500 ms + 625 ms) below take only 8.625 s of those 10 s.
+// client has to complete a round within that time, even if every attempt times out.
 
 /// The time limit for the attempt at one favoured server in each round (5 s). The servers take
 /// turns at being favoured, so that the client eventually reaches a slow one.
 ///
-/// In every fourth round, a silent favoured server gets as long as a new client would give it, in
-/// case it is very slow. Such a round can exceed the sum above.
+/// In every fourth round, a silent favoured server gets a new client's limit (10 s with up to four
+/// servers), in case it is very slow. Such a round can outlast the session.
 pub(super) const FAVOURED_ATTEMPT: Fraction = Fraction::one_over(2);
 
 /// The total time for the attempts at all other servers in a round (2.5 s).
@@ -131,4 +128,6 @@ pub(super) const ROUND_INTERVAL_AFTER_EXPIRY: Fraction = Fraction::one_over(2);
 
 /// The longest back-off after a round that has overrun its interval (625 ms). Each client waits for
 /// a random part of it, so that clients do not all reconnect at the same moment.
+///
+/// With it, a round's attempts (5 s + 2.5 s) and back-offs (500 ms + 625 ms) take 8.625 s of 10 s.
 pub(super) const BACKOFF_AFTER_SLOW_ROUND: Fraction = Fraction::one_over(16);
