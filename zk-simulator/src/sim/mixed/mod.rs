@@ -189,7 +189,7 @@ fn draw_limits(rng: &mut Rng) -> Limits {
         limits.send_frame_bytes = 5_000;
     }
     if rng.once_in(2) {
-        // The size of a `setWatches` frame.
+        // Splits the watches over many small `setWatches` frames.
         limits.watch_chunk_bytes = rng.between(10, 80);
     }
     limits

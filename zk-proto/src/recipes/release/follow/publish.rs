@@ -37,7 +37,7 @@ impl<C: ReleaseCodec> Follower<C> {
             // A client that may not read the current release cannot keep its view up to date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
             if matches!(change, ViewChange::PointerChanged) {
-                // The task reads the new release next.
+                // The task reads the new release next, but `is_stale` may have changed.
                 return true;
             }
             published.is_initialized |= change.initializes_view(pointer, is_forbidden);

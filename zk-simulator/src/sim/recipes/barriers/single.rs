@@ -21,7 +21,7 @@ use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
 const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
 
-/// One wait in six is dropped, after fewer than ten polls.
+/// One wait in six is dropped after fewer than ten polls, unless it has finished.
 const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
 /// Tracks whether one client may still create one barrier. The `Registry` wraps it in an entry
