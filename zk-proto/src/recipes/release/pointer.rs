@@ -115,7 +115,8 @@ impl Store {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
-            // The server may lag behind the leader. `read_latest` syncs first, if it can.
+            // The server may lag behind the leader. `read_latest` syncs first, unless the server is
+            // read-only.
             match retries.retry_step(|| Found::read_latest(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),

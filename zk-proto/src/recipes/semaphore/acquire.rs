@@ -281,7 +281,7 @@ impl Semaphore {
             self.layout.lease_name_and_mode(new_node_guid(&self.lock_queue.client, session, &self.leases_path));
         let data = &*self.data;
         let acl = self.lock_queue.acl.as_deref();
-        // Whether a missing node above `leases_path` is created as a container.
+        // Whether a missing parent of `leases_path` is created as a container.
         let is_nested = self.lock_queue.is_nested;
         let spec = NodeSpec { parent: &self.leases_path, is_nested, prefix: &prefix, is_unique: true, data, acl, mode };
         protected::create(&self.lock_queue.client, session, &spec).await
