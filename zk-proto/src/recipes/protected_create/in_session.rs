@@ -74,8 +74,8 @@ impl ProtectedCreate<'_> {
             return;
         }
         // A late create would bring the node back after the program has deleted it. So do not
-        // return until no copy can arrive any more. If the create was sent only once, no copy is
-        // left, and `late_create` returns `None`.
+        // return until no copy can arrive any more. If the create was sent only once, that request
+        // has made the node. Then no copy is left, and `late_create` returns `None`.
         let may_arrive_late = guard.late_create().is_some();
         if may_arrive_late {
             late_writes.wait_out_stall(guard.client()).await;

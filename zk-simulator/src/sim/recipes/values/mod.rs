@@ -99,8 +99,7 @@ impl Task {
             self.count("seen rejected, with an older value");
         } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view has rejected the data and shows no value, although the previous view had
-            // one.
-            // The view may forget its last valid value only if the node was absent or empty since.
+            // one. It may forget its last valid value only if the node was absent or empty since.
             let was_absent = self.oracle(|oracle| {
                 // `states` lists a node's states between two zxids, with `None` where it was
                 // absent.

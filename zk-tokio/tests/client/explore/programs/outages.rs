@@ -62,8 +62,8 @@ async fn connect(cluster: &Cluster, request_timeout: Option<Duration>) -> Client
 }
 
 /// Runs `function` with an outage before its first reply, then before its second, and so on, until
-/// `function` finishes before the outage begins. The outage never ends. `function` may then return
-/// an error, but must return within `MAX_FUNCTION_TIME`.
+/// `function` finishes before the outage begins. No outage ever ends. During one, `function` may
+/// return an error, but must return within `MAX_FUNCTION_TIME`.
 async fn assert_returns_despite_outage(
     request_timeout: Option<Duration>,
     function: impl AsyncFn(&Client) -> TestResult,
