@@ -5,7 +5,7 @@ use crate::code::OpCode;
 
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn time_out(&mut self, request: RequestId) {
-        if let Some(removed) = self.dequeue_request(request) {
+        if let Some(removed) = self.dequeue_or_detach(request) {
             // The statistics count the writes that fail without a reply while the client closes.
             self.count_if_abandoned(removed.op);
             // The request may have been sent on an earlier connection, and queued for a resend.
@@ -13,13 +13,13 @@ impl<T, W: Clone> Session<T, W> {
             return self.report_time_out(removed.op, removed.tag, sent);
         }
         // The request is in flight. Keep its entry, because the reply may still come and set a
-        // watch. Only detach the caller from the request (`orphan`) and from that watch.
+        // watch. Only detach the caller from the request and from that watch.
         if let Some(entry) = self.phase.in_flight_mut(request) {
             // The deadline has fired, so a late reply has none to release.
             entry.has_timeout = false;
             let op = entry.op;
             let watch = entry.watch();
-            let tag = entry.orphan();
+            let tag = entry.detach_caller().tag;
             if let Some(watch) = watch {
                 // The registry is allocated with the first watch, so it already exists.
                 self.watches.get_or_create().give_up(watch);

@@ -16,7 +16,7 @@ use super::{
     link::phase::{Phase, Ready},
     liveness::Contact,
     requests::{
-        entry::{Abandoned, Entry, Owner},
+        entry::{DetachedCaller, Entry, Owner},
         oversize::{self, Skipped, Skipping, parts},
     },
     stats::SessionStats,
@@ -86,12 +86,12 @@ impl<T, W: Clone> Session<T, W> {
     /// without a caller, because `handle_server_message` still has to match the reply to them.
     fn fail_oldest_as_too_large(&mut self, request_count: usize, len: usize) {
         let Phase::Ready(ready) = &mut self.phase else { return };
-        let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::abandon).collect();
+        let abandoned: Vec<_> = ready.in_flight.iter_mut().take(request_count).map(Entry::detach_caller).collect();
         abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
     }
 
     #[cold]
-    pub(super) fn report_too_large(&mut self, request: Abandoned<T>, bytes: usize) {
+    pub(super) fn report_too_large(&mut self, request: DetachedCaller<T>, bytes: usize) {
         // The server may have set the watch, but the caller will not get it.
         if let Some(watch) = request.watch {
             self.watches.get_or_create().give_up(watch);

@@ -98,7 +98,7 @@ impl CompareAndSet<'_> {
         // Tells the session how this recipe handles a lost reply.
         let kind = match self.update.effect {
             Effect::AtMostOnce => WriteKind::AtMostOnce,
-            Effect::AtLeastOnce => WriteKind::Retried,
+            Effect::AtLeastOnce => WriteKind::RetriedUnlessClosing,
             // "Receipt" is the session's term for a marker.
             Effect::ExactlyOnce => WriteKind::WithReceipt,
         };

@@ -25,8 +25,9 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Ends a request with its reply.
     ///
-    /// `zxid_before` is the last zxid seen before the reply. If a watch turns out to be missing on
-    /// the server, the session sends a `setWatches` with this zxid.
+    /// `zxid_before` is the last zxid seen before the reply. Before 3.9, setting a recursive watch
+    /// removes a child watch, which the session then sets again from this zxid. The reply's zxid
+    /// would be too new: a child may have changed just before the reply.
     // Inlined to avoid copying `entry`.
     #[inline(always)]
     pub(in crate::session) fn complete(
@@ -45,14 +46,13 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(watch) = entry.watch() {
             self.complete_watch(watch, entry.op, header.err, zxid_before);
         }
-        if let (Some(sent), Owner::Caller { .. } | Owner::Orphan { .. }) = (entry.sent, &entry.owner) {
+        if let (Some(sent), Owner::Caller { .. } | Owner::Detached { .. }) = (entry.sent, &entry.owner) {
             self.update_reply_stats(&entry, header.err, &body, sent);
             self.update_node_tracking(&entry, header, &body);
         }
         match entry.owner {
             Owner::Session(internal) => return self.complete_internal(&entry, internal, header.err, body),
-            // The caller no longer waits.
-            Owner::Orphan { .. } => {}
+            Owner::Detached { .. } => {}
             Owner::Caller { tag, root, mut extras, .. } => {
                 let result = match header.err {
                     ErrorCode::Ok => {
@@ -93,21 +93,19 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Learns node sizes from reads, and the session's ephemeral nodes from writes.
+    /// Checks the size of a read's result, or learns the session's ephemeral nodes from a write.
     #[inline(always)]
     fn update_node_tracking(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
-        if bundle::fits_multi_read(entry.op) {
+        let may_have_size_promise = bundle::fits_multi_read(entry.op);
+        if may_have_size_promise {
             if header.err == ErrorCode::Ok {
-                // The caller may have promised a maximum size for the result. Check the promise,
-                // because the session relies on it when it combines reads into a `multiRead`.
                 self.check_promised_size(entry.op, entry.promised_size, body.len());
             }
             return;
         }
         self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
         if entry.write_kind == WriteKind::WithReceipt && matches!(entry.owner, Owner::Caller { .. }) {
-            // The transaction also creates a *receipt* node, from which the caller can learn the
-            // outcome if the reply is lost. The reply has arrived, so the receipt may be deleted.
+            // The caller gets the reply, so it needs no receipt node to learn the outcome.
             self.handle_receipt_reply(header.err, body);
         }
     }
@@ -122,7 +120,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Handles the reply to a request that the session has sent for itself.
+    /// Handles the reply to a request that the session has sent for itself. [`Internal`] says what
+    /// each one is for.
     fn complete_internal(
         &mut self,
         entry: &Entry<T>,
@@ -130,24 +129,26 @@ impl<T, W: Clone> Session<T, W> {
         error: ErrorCode,
         body: Bytes,
     ) -> Result<(), Violation> {
+        // A demand for SASL ends the session. Most arms would mistake it for their own failure.
+        let handles_any_error = matches!(
+            internal,
+            Internal::Close | Internal::FeatureFlags | Internal::Measure(_) | Internal::TrackerStat(_)
+        );
+        if error == ErrorCode::SessionClosedRequireSaslAuth && !handles_any_error {
+            self.check_auth_required(error);
+            return Ok(());
+        }
         match internal {
             Internal::Close => self.end(End::Closed),
-            // Asked ClickHouse Keeper which operations it supports.
             Internal::FeatureFlags => {
                 self.handle_feature_reply(error, Decoder::new(body));
                 self.check_auth_required(error);
             }
-            // Asked for the size of a node whose read was lost.
             Internal::Measure(node) => {
                 self.handle_node_size(node, body);
                 self.check_auth_required(error);
             }
-            // Asked for a node's `cversion`, to detect child changes that a server before 3.9 does
-            // not report. `tracker` identifies the node.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
-            // The server requires SASL, which ends the session. The arms below must not mistake
-            // that for a failure of their own request.
-            _ if error == ErrorCode::SessionClosedRequireSaslAuth => self.check_auth_required(error),
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {
                 // Either the server is older than 3.6 and is about to close the connection, or it
                 // has set only the one-shot watches (`WatchManagerOptimized`).
@@ -158,7 +159,6 @@ impl<T, W: Clone> Session<T, W> {
                 check_watches_set(error)?;
                 self.watches.get_or_create().confirm_tracker_watch(tracker);
             }
-            // `lists` names the server's watch lists from which the path was to be removed.
             Internal::RemoveWatches { lists } => match error {
                 ErrorCode::ThrottledOp => self.handle_throttled_removal(entry, lists),
                 // The server is not throttling now, so retry a removal that it throttled earlier.

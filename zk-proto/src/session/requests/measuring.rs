@@ -18,12 +18,15 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::entry::{Entry, Internal, Owner, RequestId};
+use super::{
+    entry::{Entry, Internal, Owner, RequestId},
+    layout::BODY_OFFSET,
+};
 use crate::{
     code::OpCode,
-    record::{GetDataRequest, MultiHeader, RequestHeader, Stat},
+    record::{GetDataRequest, MultiHeader, Stat},
     session::{RequestError, Session},
-    wire::{Decoder, Jute},
+    wire::Decoder,
 };
 
 /// The estimated reply size from which a `multiRead` is not resent. It is a little below the 40 MB
@@ -36,8 +39,6 @@ const MAX_UNMEASURED_NODES: usize = 32;
 
 /// The assumed size of one name in a child list. A `Stat` has only the number of children.
 const ASSUMED_CHILD_NAME_BYTES: u64 = 32;
-
-const LENGTH_FIELD_BYTES: usize = 4;
 
 /// The purpose of one measuring `exists`. It is stored with the `exists` until the reply arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +88,8 @@ impl<T> Entry<T> {
     ///
     /// `getData` and `getChildren` have the same fields, so both decode as a `GetDataRequest`.
     fn decode_reads(&self) -> Vec<(OpCode, GetDataRequest)> {
-        let frame = Bytes::from(self.kept_frame().concat());
-        let mut input = Decoder::new(frame.slice(LENGTH_FIELD_BYTES + RequestHeader::MIN_BYTES..));
+        let frame = Bytes::from(self.owned_chunks().concat());
+        let mut input = Decoder::new(frame.slice(BODY_OFFSET..));
         let mut reads = Vec::new();
         while let Ok(header) = input.get::<MultiHeader>() {
             // The last header marks the end of the list, and no read follows it.

@@ -13,7 +13,8 @@
 //! |---|---|
 //! | 1 | resends the read together with other requests |
 //! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
-//! | 6 or more | fails the read with `LostRepeatedly`, unless the lost connection never worked |
+//! | 6 or more | fails the read with `LostRepeatedly` |
+//! | 6 or more, and the last connection answered nothing | resends the read after a `sync` |
 //!
 //! Two cases escalate sooner. A `multiRead` of many nodes is sent alone after one loss. A request
 //! whose reply violates the protocol twice fails with `Lost`.
@@ -23,15 +24,15 @@
 //! A write can cause disconnects too, but the session does not resend it. The write fails with
 //! `Lost`, and a recipe (such as an idempotent write) may retry it as a new request. So the recipe
 //! keeps the count, and passes it in with each retry ([`Session::mark_last_request_as_retry`]).
-//! The first loss always counts. From 3 losses, the session sends the retry alone.
 //!
-//! If a retry is lost as well, the session's choice of error tells the recipe how to count:
+//! | the recipe's count | what happens |
+//! |---|---|
+//! | 1 or 2 | the session sends the retry together with other requests |
+//! | 3 | the session sends the retry alone |
+//! | 4 | the recipe gives up, and passes `LostRepeatedly` on to the program |
 //!
-//! * `Lost`: the write is an unlikely cause. The recipe retries with the same count.
-//! * `LostRepeatedly`: the write may be the cause. The recipe adds one to the count, and retries.
-//!
-//! Only when the count reaches 4 does the recipe give up and pass `LostRepeatedly` on. So when a
-//! program sees that error, there are no more retries.
+//! The count is 1 after the first attempt. If a retry is lost too, its error says how to count:
+//! `LostRepeatedly` adds one, and `Lost` does not, because the write is an unlikely cause.
 
 use alloc::collections::VecDeque;
 
@@ -60,7 +61,7 @@ const WRITE_LOSSES_TO_SEND_ALONE: u8 = READ_LOSSES_TO_SEND_ALONE + 1;
 /// five losses, and must not fail a read.
 const READ_LOSSES_TO_FAIL: u8 = 6;
 
-/// What the count in [`Entry::losses`] says about a request.
+/// Who has counted [`Entry::losses`]. The entry stores only the number, to stay small.
 enum LossHistory {
     /// No loss counts against the request. After a disconnect it is resent, or fails with `Lost`.
     Clean,
@@ -73,9 +74,9 @@ enum LossHistory {
 /// Counts a lost connection against the requests in flight that may have caused the disconnect.
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
+    // The loss counts against each retried write that is not exempted here, whatever the cause.
     exempt_unlikely_writes(in_flight);
-    // If the client chose to disconnect, no read is to blame. The loss still counts against retried
-    // writes, because `lost_repeatedly_error` does not know the cause.
+    // If the client chose to disconnect, no read is to blame.
     if *cause == DisconnectReason::Left {
         return;
     }
@@ -98,7 +99,8 @@ fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let oldest_first = in_flight.iter_mut().filter(|entry| entry.is_retried_write());
     for entry in oldest_first.skip(MAX_POSSIBLE_CAUSES) {
         if Some(entry.id) != largest {
-            entry.treat_as_first_attempt();
+            // It now fails with `Lost`. The recipe still has its own count.
+            entry.losses = 0;
         }
     }
 }
@@ -150,21 +152,14 @@ impl<T> Entry<T> {
         matches!(self.loss_history(), LossHistory::RetriedWrite { .. })
     }
 
-    /// Makes a retried write [`LossHistory::Clean`], so that it fails with `Lost` instead of
-    /// `LostRepeatedly`. The recipe still has its own count.
-    fn treat_as_first_attempt(&mut self) {
-        self.losses = 0;
-    }
-
     /// Returns whether no other request may be in flight together with this one.
     #[inline]
     pub(super) fn must_be_sent_alone(&self) -> bool {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // `needs_measuring` means a large lost `multiRead`, whose reply may have crashed the
-            // server. The session estimates that reply's size with an `exists` for each node.
-            // Sending the `multiRead` alone holds it back until those are answered.
+            // A lost `multiRead` of many nodes waits for all replies, because the requests in front
+            // of it measure those nodes.
             LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
         }
     }
@@ -198,7 +193,7 @@ impl<T> SendQueue<T> {
     /// connection, regardless of the requests. A reply to the `sync` rules that out, so the read
     /// can fail if the new connection is lost too.
     pub(in crate::session) fn needs_sync_before_resend(&self) -> bool {
-        // Skip requests that have jumped the queue: the session never resends those.
+        // Prioritized requests are never resent, so they must not take the places of the oldest.
         let oldest = self.iter().filter(|entry| !entry.is_prioritized);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
     }

@@ -162,7 +162,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, lists: ListSet) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         // Recover the path from the sent frame, behind the 4-byte length and the header.
-        let body = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
+        let body = entry.owned_chunks().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
         let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(body).get() else { return };
         let due = self.now + THROTTLE_BACKOFF;
         let throttled = ready

@@ -61,7 +61,7 @@ impl HashedRead<'_> {
 }
 
 /// The next request for the reads at the front of the send queue.
-struct NextRequest {
+struct Plan {
     /// For each read, the position of its result in the reply.
     result_indices: Vec<u8>,
     /// `None` if only one read fits, which is then sent as it is.
@@ -86,7 +86,8 @@ impl<T> SendQueue<T> {
     }
 
     /// Sends one request for at most `limit` of the reads at the front, and passes their entries to
-    /// `on_sent`. Returns `None` if the gate holds them back.
+    /// `on_sent`. Returns `None` if the gate holds them back. Requires `can_bundle_at(0)` and a
+    /// `limit` above 0, so that no `?` below fails.
     pub(super) fn send_reads(
         &mut self,
         transmit: &mut Transmit,
@@ -116,8 +117,8 @@ impl<T> SendQueue<T> {
                 first.required_op = OpSet::of(OpCode::MultiRead);
                 frame
             }
-            // `kept_frame` returns chunks. A read has only one.
-            None => first.kept_frame().first()?.clone(),
+            // A read has only one chunk.
+            None => first.owned_chunks().first()?.clone(),
         };
         // Move the entries in a separate pass, for speed: copying an entry right after changing it
         // stalls the processor.
@@ -130,7 +131,7 @@ impl<T> SendQueue<T> {
     /// Marks the reads as sent. Moves each frame from the queue's shared buffer (`Buffered`) into
     /// its entry (`Kept`), in case the read has to be resent singly.
     fn mark_reads_sent(&mut self, result_indices: Vec<u8>, now: Instant) {
-        let buffered = self.entries.iter().take(result_indices.len()).map(|entry| entry.frame.buffered()).sum();
+        let buffered = self.entries.iter().take(result_indices.len()).map(|entry| entry.frame.buffered_len()).sum();
         let mut frames = self.buffer.split_to(buffered).freeze();
         for (entry, result_index) in self.entries.iter_mut().zip(result_indices) {
             if let Frame::Buffered { len } = entry.frame {
@@ -142,7 +143,7 @@ impl<T> SendQueue<T> {
     }
 
     /// Chooses the reads of the next request: the first one, and those behind it that fit.
-    fn plan(&self, bundler: &Bundler<'_>, limit: usize) -> NextRequest {
+    fn plan(&self, bundler: &Bundler<'_>, limit: usize) -> Plan {
         let Bundler { bundling, limits, hash_key } = bundler;
         let max_reads = limit.min(bundling.max_reads(limits)).min(self.entries.len());
         // The bundle adds a header and an end to its reads.
@@ -177,18 +178,19 @@ impl<T> SendQueue<T> {
             }
             _ => None,
         };
-        NextRequest { result_indices, multi_read }
+        Plan { result_indices, multi_read }
     }
 
     fn leading_bundleable_reads(&self) -> impl Iterator<Item = (&Entry<T>, &[u8])> {
         let mut buffer = &self.buffer[..];
-        self.entries.iter().take_while(|entry| entry.may_be_bundled()).map(move |entry| match &entry.frame {
-            Frame::Kept(frame) => (entry, &frame[..]),
-            other => {
-                let (frame, rest) = buffer.split_at(other.buffered());
-                buffer = rest;
-                (entry, frame)
+        self.entries.iter().take_while(|entry| entry.may_be_bundled()).map(move |entry| {
+            if let Frame::Kept(frame) = &entry.frame {
+                return (entry, &frame[..]);
             }
+            // Any other read that may be bundled is `Buffered`.
+            let (frame, rest) = buffer.split_at(entry.frame.buffered_len());
+            buffer = rest;
+            (entry, frame)
         })
     }
 }

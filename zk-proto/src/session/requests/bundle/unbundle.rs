@@ -27,8 +27,7 @@ use crate::{
 
 impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
-    /// requests in flight, the others were not. `zxid_before` is the last zxid that the session had
-    /// seen before this reply; `complete` takes it for requests that set a watch.
+    /// requests in flight, the others were not. `zxid_before` is only passed on.
     pub(in crate::session::requests) fn handle_bundle_reply(
         &mut self,
         first: Entry<T>,
@@ -37,12 +36,6 @@ impl<T, W: Clone> Session<T, W> {
         reply: Bytes,
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let remaining_count = usize::from(first.requests_in_frame) - 1;
-        // A server may not support `multiRead`, so the first bundle sent to it is a *trial*. `gate`
-        // keeps later requests in the send queue until the reply arrives. So the reads of a trial
-        // can always be resent.
-        let is_trial = ready.gate.is_trial(&first);
-        let is_last_in_flight = ready.in_flight.len() == remaining_count;
         if refuses_unknown_op(header) {
             ready.note_unsupported(OpCode::MultiRead);
             // The server closes the connection after an unknown operation. Only `first` needs
@@ -51,30 +44,27 @@ impl<T, W: Clone> Session<T, W> {
             self.reconnect_after_refusal();
             return Ok(());
         }
-        match header.err {
-            ErrorCode::Ok => {
-                if is_trial {
-                    ready.gate.mark_supported(first.required_op, &ready.in_flight);
-                }
+
+        // The first bundle sent to a server is a *trial*: it may not support `multiRead`.
+        let is_trial = ready.gate.is_trial(&first);
+        if is_trial && header.err == ErrorCode::Ok {
+            ready.gate.mark_supported(first.required_op, &ready.in_flight);
+        }
+        if is_unexpected_error(header.err) {
+            if is_trial {
+                // Send no more bundles on this connection.
+                ready.bundles_reads = false;
             }
-            // Pass these on, because each read would get the same error on its own.
-            ErrorCode::ThrottledOp
-            | ErrorCode::SessionExpired
-            | ErrorCode::SessionMoved
-            | ErrorCode::SessionClosedRequireSaslAuth => {}
-            // An unexpected error. After a failed trial, this connection sends no more bundles.
-            _ => {
-                if is_trial {
-                    ready.bundles_reads = false;
-                }
-                // The bundle's size may be the cause, so this makes the next ones smaller.
-                self.bundling.note_lost_bundle();
-                if is_last_in_flight {
-                    self.requeue_singly(first, remaining_count);
-                    return Ok(());
-                }
-                // It is too late to resend, so `complete_bundled_reads` fails each read.
+            // The bundle's size may be the cause, so this makes the next ones smaller.
+            self.bundling.note_lost_bundle();
+            let remaining_count = usize::from(first.requests_in_frame) - 1;
+            // Always true for a trial, because later requests wait for its reply.
+            let is_last_in_flight = ready.in_flight.len() == remaining_count;
+            if is_last_in_flight {
+                self.requeue_singly(first, remaining_count);
+                return Ok(());
             }
+            // It is too late to resend, so each read fails.
         }
         self.complete_bundled_reads(first, header, zxid_before, reply)
     }
@@ -133,8 +123,7 @@ impl<T, W: Clone> Session<T, W> {
         // `receive_frame_bytes` limits each read's result, not the bundle's whole reply.
         if bytes > self.config.limits.receive_frame_bytes {
             // The caller gets an error now, and `complete` only does the bookkeeping.
-            let abandoned = read.abandon();
-            self.report_too_large(abandoned, bytes);
+            self.report_too_large(read.detach_caller(), bytes);
         }
         self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)
     }
@@ -161,4 +150,16 @@ impl<T, W: Clone> Session<T, W> {
             }
         }
     }
+}
+
+/// An error is expected if each read would get it on its own too.
+fn is_unexpected_error(error: ErrorCode) -> bool {
+    !matches!(
+        error,
+        ErrorCode::Ok
+            | ErrorCode::ThrottledOp
+            | ErrorCode::SessionExpired
+            | ErrorCode::SessionMoved
+            | ErrorCode::SessionClosedRequireSaslAuth
+    )
 }

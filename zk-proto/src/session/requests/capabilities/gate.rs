@@ -19,7 +19,7 @@ use crate::{
     session::requests::entry::{Entry, Internal, Owner, RequestId},
 };
 
-/// The gate's view of a request. Any request that must not be sent twice counts as a write.
+/// What a request waits for. [`counts_as_write`] tells reads from writes.
 #[derive(Clone, Copy)]
 enum Kind {
     /// Waits for nothing, because the session can resend it on the next connection.
@@ -52,8 +52,6 @@ pub(in crate::session) struct Gate {
 #[derive(Clone, Copy, Debug)]
 struct SentRequest {
     id: RequestId,
-    /// The request's operation. For a multi, it is the inner operation that needs the highest
-    /// ZooKeeper version. Empty if every server supports the request.
     required_op: OpSet,
 }
 
@@ -106,13 +104,12 @@ impl Gate {
 
     #[inline]
     fn kind_of<T>(&self, entry: &Entry<T>) -> Kind {
-        let is_write = is_write(entry);
+        let is_write = counts_as_write(entry);
         if !self.is_trial(entry) {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
-            // A refused multi causes no disconnect. So if it is resendable, it is as safe as a
-            // read.
+            // A refused multi causes no disconnect. So a resendable one is as safe as a read.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }
@@ -142,8 +139,8 @@ impl Gate {
 
     #[inline]
     fn request_to_wait_for(&self, kind: Kind, required_op: OpSet) -> Option<SentRequest> {
-        // Trials of the same operation may be in flight together. A server that refuses the first
-        // cannot apply the next either. `last_write` can be such a trial too.
+        // A trial need not wait for the same operation. Two `createTTL` requests are both trials
+        // and writes, but a server that refuses the first cannot apply the second either.
         let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
         match kind {
             Kind::Read => None,
@@ -211,13 +208,12 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
 /// Returns whether losing the reply to this request would leave an unknown outcome.
 ///
 /// A request that sets a watch is safe to lose, because the watch ends with the connection. The
-/// session's own requests are safe to lose too, except `Close`. An `Orphan` is a request whose
-/// caller has given up.
-fn is_write<T>(entry: &Entry<T>) -> bool {
+/// session's own requests are safe to lose too, except `Close`.
+fn counts_as_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
-        Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {
+        Owner::Caller { watch: None, .. } | Owner::Detached { watch: None } | Owner::Session(Internal::Close) => {
             !entry.resend
         }
-        Owner::Caller { .. } | Owner::Orphan { .. } | Owner::Session(_) => false,
+        Owner::Caller { .. } | Owner::Detached { .. } | Owner::Session(_) => false,
     }
 }

@@ -122,17 +122,17 @@ fn bit(op: OpCode) -> u16 {
 }
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names no
-/// operation. `suspect` is the one in the multi that needs the latest release.
+/// operation. `suspect` has at most one: the one in the multi that needs the latest release.
 ///
 /// The real cause may be a `create2` in the same multi, so the guess includes that too. Falling
 /// back to `create` is harmless even if the guess is wrong.
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
-    match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == suspect.0) {
-        // `create2` is from 3.5.0, so the arm below would disable every optional operation on a
-        // mere guess. `None` means that `suspect` is empty.
-        Some((OpCode::Create2, _)) | None => suspect,
-        Some((op, _)) => OpSet::same_release_or_later(*op).union(OpSet::CREATE2),
+    // `create2` is from 3.5.0, so going by its release would disable every optional operation.
+    if suspect == OpSet::CREATE2 {
+        return suspect;
     }
+    let Some((op, _)) = OPTIONAL_OPS.into_iter().find(|(op, _)| bit(*op) == suspect.0) else { return suspect };
+    OpSet::same_release_or_later(op).union(OpSet::CREATE2)
 }
 
 /// What a connection has shown about its server's capabilities.

@@ -36,8 +36,8 @@ pub(in crate::session) struct SendQueue<T> {
     pub(super) holes: usize,
     /// The full size of the holes' frames, including any bytes outside `buffer`.
     pub(super) hole_bytes: usize,
-    /// The bytes of the frames that wait or are kept.
-    pub(in crate::session) bytes: usize,
+    /// The size of the frames that wait or are kept, without the holes.
+    pub(super) retained_bytes: usize,
     /// The large payloads of the request that is being [encoded](super::submit::draft). They stay
     /// outside `buffer`, and are *spliced* into the frame when it is sent.
     pub(super) splices: Vec<Splice>,
@@ -60,7 +60,7 @@ impl<T> SendQueue<T> {
             entries: VecDeque::new(),
             holes: 0,
             hole_bytes: 0,
-            bytes: 0,
+            retained_bytes: 0,
             splices: Vec::new(),
         }
     }
@@ -80,19 +80,19 @@ impl<T> SendQueue<T> {
         }
     }
 
-    pub(in crate::session) fn bytes(&self) -> usize {
-        self.bytes
+    pub(in crate::session) fn retained_bytes(&self) -> usize {
+        self.retained_bytes
     }
 
     pub(in crate::session) fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
         self.entries.iter().filter(|entry| !entry.is_withdrawn())
     }
 
-    /// Queues a sent request again, in its original position. `bytes` still includes its frame.
+    /// Queues a sent request again, in its original position. Its frame is still retained.
     pub(in crate::session) fn put_back(&mut self, mut entry: Entry<T>) {
         debug_assert!(entry.keeps_frame(), "there is nothing to send again");
-        // The entry was the first read of a `multiRead`. Make it a plain read again, which every
-        // server supports.
+        // The first read of a bundle also describes the whole `multiRead`. Make it a plain read
+        // again, which every server supports. The frame that it has kept is already its own.
         if entry.starts_bundle() {
             entry.requests_in_frame = 1;
             entry.required_op = OpSet::EMPTY;
@@ -115,19 +115,12 @@ impl<T> SendQueue<T> {
     pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {
-            end += entry.frame.buffered();
+            end += entry.frame.buffered_len();
             let Some(byte) = new_byte(entry) else { continue };
-            let kept = match &mut entry.frame {
-                Frame::Buffered { .. } | Frame::Spliced(_) => {
-                    self.buffer[end - 1] = byte;
-                    continue;
-                }
-                Frame::Kept(frame) => Some(frame),
-                Frame::KeptChunks(chunks) | Frame::NeverQueued(chunks) => chunks.last_mut(),
-                Frame::Discarded => None,
-            };
-            if let Some(kept) = kept {
-                *kept = [&kept[..kept.len() - 1], &[byte]].concat().into();
+            if matches!(entry.frame, Frame::Buffered { .. } | Frame::Spliced(_)) {
+                self.buffer[end - 1] = byte;
+            } else if let Some(chunk) = entry.frame.last_owned_chunk_mut() {
+                *chunk = [&chunk[..chunk.len() - 1], &[byte]].concat().into();
             }
         }
     }
@@ -135,7 +128,7 @@ impl<T> SendQueue<T> {
     /// Subtracts a kept frame, because its reply has arrived.
     pub(in crate::session) fn release_kept_frame(&mut self, entry: &Entry<T>) {
         if entry.keeps_frame() {
-            self.bytes -= entry.bytes();
+            self.retained_bytes -= entry.bytes();
         }
     }
 
@@ -157,19 +150,15 @@ impl<T> SendQueue<T> {
         let sent = entry.sent.is_some();
         let bytes = entry.bytes();
         // An entry with neither a caller nor a watch counts as withdrawn.
-        let owner = core::mem::replace(&mut entry.owner, Owner::Orphan { watch: None });
-        self.bytes -= bytes;
+        let owner = core::mem::replace(&mut entry.owner, Owner::Detached { watch: None });
+        self.retained_bytes -= bytes;
         self.holes += 1;
         self.hole_bytes += bytes;
         self.drop_trailing_holes();
         if self.is_mostly_holes() {
             self.compact(|_| false);
         }
-        let tag = match owner {
-            Owner::Caller { tag, .. } => Some(tag),
-            Owner::Orphan { .. } | Owner::Session(_) => None,
-        };
-        Some(Removed { op, tag, watch, has_timeout, sent })
+        Some(Removed { op, tag: owner.into_tag(), watch, has_timeout, sent })
     }
 
     pub(in crate::session) fn remove_where(&mut self, should_remove: impl Fn(&Entry<T>) -> bool) -> Vec<Entry<T>> {
@@ -181,12 +170,12 @@ impl<T> SendQueue<T> {
 
     fn is_mostly_holes(&self) -> bool {
         let by_count = self.holes > MAX_IGNORED_HOLES && self.holes > self.entries.len() / 2;
-        by_count || self.hole_bytes > self.bytes.max(MAX_IGNORED_HOLE_BYTES)
+        by_count || self.hole_bytes > self.retained_bytes.max(MAX_IGNORED_HOLE_BYTES)
     }
 
     fn drop_trailing_holes(&mut self) {
         while let Some(entry) = self.entries.back().filter(|entry| entry.is_withdrawn()) {
-            self.buffer.truncate(self.buffer.len() - entry.frame.buffered());
+            self.buffer.truncate(self.buffer.len() - entry.frame.buffered_len());
             self.holes -= 1;
             self.hole_bytes -= entry.bytes();
             self.entries.pop_back();
@@ -198,12 +187,12 @@ impl<T> SendQueue<T> {
         let mut removed = Vec::new();
         let mut old = core::mem::take(&mut self.buffer);
         for mut entry in core::mem::take(&mut self.entries) {
-            let frame = old.split_to(entry.frame.buffered());
+            let frame = old.split_to(entry.frame.buffered_len());
             if entry.is_withdrawn() {
                 continue;
             }
             if should_remove(&entry) {
-                self.bytes -= entry.bytes();
+                self.retained_bytes -= entry.bytes();
                 entry.frame = Frame::Discarded;
                 removed.push(entry);
             } else {

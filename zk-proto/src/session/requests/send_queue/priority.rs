@@ -59,13 +59,13 @@ impl<T> SendQueue<T> {
         // Entries store no offsets, so walk through the buffer in step with them.
         let mut buffer = &self.buffer[..];
         self.entries.iter().any(|entry| {
-            let (buffered, rest) = buffer.split_at(entry.frame.buffered());
+            let (buffered, rest) = buffer.split_at(entry.frame.buffered_len());
             buffer = rest;
             if !matches!(entry.op, OpCode::RemoveWatches | OpCode::AddWatch) {
                 return false;
             }
             // A frame is either stored in its entry, or in the shared buffer.
-            let changed_path = match entry.kept_frame().first() {
+            let changed_path = match entry.owned_chunks().first() {
                 Some(first_piece) => path_of(first_piece),
                 None => path_of(buffered),
             };

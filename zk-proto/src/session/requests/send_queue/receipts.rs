@@ -36,11 +36,10 @@ pub(in crate::session::requests) const RECEIPTS_IN_FLIGHT: usize = 1024;
 const ANY_VERSION: i32 = -1;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns whether more than `RECEIPTS_IN_FLIGHT` requests are queued.
+    /// Returns whether the send queue holds a burst: more requests than receipts may be in flight.
     ///
-    /// An ACL may allow creating receipts, but not deleting them. During a burst, a recipe would
-    /// create all its receipts before the first delete fails. So if this is true, recipes test the
-    /// delete permission in each transaction (`create_removable`).
+    /// Receipts also pile up if an ACL forbids deleting them, as a burst creates all of them before
+    /// the first delete fails. So during a burst, recipes test that permission in each transaction.
     #[cfg(feature = "recipes")]
     pub(crate) fn has_burst(&self) -> bool {
         self.send_queue.len() > RECEIPTS_IN_FLIGHT
@@ -63,7 +62,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether the session has many ephemeral nodes, and can send a delete now.
     pub(crate) fn wants_early_deletes(&self) -> bool {
-        // `closeSession` is queued last, so an empty queue means that it was sent.
+        // While closing, an empty queue means that `closeSession` was sent, as it is queued last.
         let has_sent_close = self.closing.is_some() && self.send_queue.is_empty();
         self.ephemerals.are_many() && matches!(self.phase, Phase::Ready(_)) && !has_sent_close
     }

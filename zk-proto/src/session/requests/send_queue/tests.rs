@@ -98,7 +98,7 @@ fn holes_and_large_payloads_do_not_damage_the_stream() {
     let Batch { entries, bytes } = take_all(&mut send_queue);
     assert_eq!(entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), [id(0), id(2), id(3), id(4)]);
     assert_eq!(bytes, [frame(&[1, 2]), frame(&large), frame(&[1, 2]), frame(&[1, 2])].concat());
-    assert!(send_queue.is_empty() && send_queue.bytes() == 0 && send_queue.buffer.is_empty());
+    assert!(send_queue.is_empty() && send_queue.retained_bytes() == 0 && send_queue.buffer.is_empty());
 }
 
 #[test]

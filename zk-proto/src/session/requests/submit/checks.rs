@@ -62,7 +62,7 @@ impl<T, W: Clone> Session<T, W> {
         if draft.auth_entries > 1 && self.logged_bytes(draft) > LOG_LIMIT_FACTOR * limit {
             return Err(SubmitErrorKind::TooLarge { bytes: self.logged_bytes(draft), limit: LOG_LIMIT_FACTOR * limit });
         }
-        let queued_bytes = self.send_queue.bytes();
+        let queued_bytes = self.send_queue.retained_bytes();
         // An empty queue accepts even a request above `backlog_bytes`, or it could never be sent.
         let has_room = queued_bytes == 0 || queued_bytes + draft.bytes <= self.config.limits.backlog_bytes;
         if has_room || self.may_overfill { Ok(()) } else { Err(SubmitErrorKind::Full) }

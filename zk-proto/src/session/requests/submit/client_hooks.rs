@@ -9,15 +9,15 @@ use crate::session::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Sets whether the send queue accepts requests although it is full. A lock holder needs that
+    /// Sets whether the send queue accepts requests although it is full. A lock's guard needs that
     /// to check its own node.
     pub(crate) fn set_overfill(&mut self, may_overfill: bool) {
         self.may_overfill = may_overfill;
     }
 
-    /// Moves the read that was submitted last in front of the requests of callers. It then cannot
-    /// be withdrawn, and fails if its connection is lost. A read with a time limit stays in place,
-    /// because moving it would change the id to which its deadline refers.
+    /// Moves the read that was submitted last, a guard's check of its node, in front of ordinary
+    /// requests. It then cannot be withdrawn, and fails if its connection is lost. Does not move a
+    /// read with a time limit.
     pub(crate) fn prioritize_last(&mut self) {
         self.send_queue.prioritize_last();
     }

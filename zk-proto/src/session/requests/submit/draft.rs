@@ -47,7 +47,7 @@ impl<T> SendQueue<T> {
         op: OpCode,
         root: &Chroot,
         default_acl: Option<&DefaultAcl>,
-        watch: bool,
+        watch_flag: bool,
         encode: impl FnOnce(&mut Encoder<'_>),
     ) -> Draft {
         let start = self.buffer.len();
@@ -60,7 +60,7 @@ impl<T> SendQueue<T> {
             .with_splices(&mut self.splices, start)
             .with_root(root)
             .with_default_acl(default_acl)
-            .with_watch(watch);
+            .with_watch(watch_flag);
         encode(&mut out);
         let auth_entries = out.auth_entries;
         guard.start = None;
@@ -97,7 +97,7 @@ impl<T> SendQueue<T> {
         } else {
             Frame::Spliced(Box::new(Spliced { len, splices: core::mem::take(&mut self.splices) }))
         };
-        self.bytes += draft.bytes;
+        self.retained_bytes += draft.bytes;
         self.entries.push_back(Entry {
             id,
             xid: draft.xid,

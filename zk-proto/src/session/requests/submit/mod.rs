@@ -35,6 +35,7 @@ use crate::{
 };
 use draft::Draft;
 
+/// Too large to count as a promise, which makes `submit_small` a plain `submit`.
 const NO_SIZE_PROMISE: usize = usize::MAX;
 
 /// Options of a request. Later versions may have more fields: end a literal with
@@ -110,7 +111,9 @@ impl<T, W: Clone> Session<T, W> {
         // causes a disconnect, the read must be resent instead of failing.
         options.resend |= promised_size.is_some();
         let root = options.root.take().unwrap_or_else(|| self.config.root.clone());
-        let checked = self.check_submission(request, &options);
+        if let Err(reason) = self.check_submission(request, &options) {
+            return Err(SubmitError { tag, reason });
+        }
 
         // The opcodes inside a multi, which the results in its reply must match.
         let ops = request.inner_ops();
@@ -121,12 +124,11 @@ impl<T, W: Clone> Session<T, W> {
             if is_empty_multi { keeper::encode_substitute(op, out) } else { request.encode(out) }
         };
         let watch_flag = false;
-        let mut draft = match checked.and_then(|()| self.encode_draft(op, &root, watch_flag, encode)) {
+        let mut draft = match self.encode_draft(op, &root, watch_flag, encode) {
             Ok(draft) => draft,
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
-        // The operation that needs the highest ZooKeeper version. It may be inside a multi.
         draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
         // The session tracks which ephemeral nodes it owns.
@@ -161,7 +163,7 @@ impl<T, W: Clone> Session<T, W> {
         let kind = request.kind();
         // Before 3.9, a new watch replaces a persistent one on the same path. To prevent that, the
         // request may have to go without its watch flag, or ask for a recursive watch.
-        let (wire_mode, lookup) = self.watches.get_or_create().wire_mode(kind, &path);
+        let (wire_mode, path_slot) = self.watches.get_or_create().wire_mode(kind, &path);
         let encode = |out: &mut Encoder<'_>| match wire_mode {
             WireMode::Recursive => {
                 out.path(request.path());
@@ -174,9 +176,9 @@ impl<T, W: Clone> Session<T, W> {
             Ok(draft) => draft,
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
-        let watch = self.watches.get_or_create().add_pending(kind, wire_mode, &path, lookup, &root, watch);
+        let watch_id = self.watches.get_or_create().add_pending(kind, wire_mode, &path, path_slot, &root, watch);
         let ops = None;
-        Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch), ops, &options), watch))
+        Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch_id), ops, &options), watch_id))
     }
 
     #[inline(always)]
@@ -184,10 +186,11 @@ impl<T, W: Clone> Session<T, W> {
         &mut self,
         op: OpCode,
         root: &Chroot,
-        watch: bool,
+        watch_flag: bool,
         encode: impl FnOnce(&mut Encoder<'_>),
     ) -> Result<Draft, SubmitErrorKind> {
-        let draft = self.send_queue.draft(self.next_xid, op, root, self.config.default_acl.as_deref(), watch, encode);
+        let default_acl = self.config.default_acl.as_deref();
+        let draft = self.send_queue.draft(self.next_xid, op, root, default_acl, watch_flag, encode);
         if let Err(reason) = self.check_size(&draft) {
             self.send_queue.discard(draft);
             return Err(reason);

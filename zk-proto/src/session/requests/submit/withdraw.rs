@@ -28,7 +28,7 @@ impl<T, W: Clone> Session<T, W> {
             self.stop_resending(request);
             return None;
         }
-        let removed = self.dequeue_request(request)?;
+        let removed = self.dequeue_or_detach(request)?;
         self.release_deadline(removed.has_timeout);
         // There is no tag if the request was already detached from its caller.
         let tag = removed.tag?;
@@ -55,7 +55,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     pub(in crate::session::requests) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
-        let Some(removed) = self.dequeue_request(request) else { return };
+        let Some(removed) = self.dequeue_or_detach(request) else { return };
         self.release_deadline(removed.has_timeout);
         self.stats.failed(removed.op, error);
         if let Some(tag) = removed.tag {
@@ -80,18 +80,19 @@ impl<T, W: Clone> Session<T, W> {
     /// Other watches may depend on that watch: if it is a persistent watch on `/a`, a later
     /// one-shot watch on `/a` shares its events and is not set on the server. The request then
     /// stays queued, and is only detached from its caller.
-    pub(in crate::session) fn dequeue_request(&mut self, request: RequestId) -> Option<Removed<T>> {
+    pub(in crate::session) fn dequeue_or_detach(&mut self, request: RequestId) -> Option<Removed<T>> {
         let entry = self.send_queue.get_mut(request)?;
         let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
         if let Some(watch) = needed_watch {
             let has_timeout = core::mem::take(&mut entry.has_timeout);
             let sent = entry.sent.is_some();
-            let removed = Removed { op: entry.op, tag: entry.orphan(), watch: None, has_timeout, sent };
+            let removed = Removed { op: entry.op, tag: entry.detach_caller().tag, watch: None, has_timeout, sent };
             // The server will still set the watch, so `give_up` keeps its record until the reply.
             self.watches.get_or_create().give_up(watch);
             return Some(removed);
         }
         let removed = self.send_queue.remove(request)?;
+        // The server will never set this watch, so `cancel` drops its record at once.
         let removal = removed.watch.and_then(|watch| self.watches.get_or_create().cancel(watch));
         self.remove_from_server(removal);
         Some(removed)

@@ -48,7 +48,7 @@ impl<T, W: Clone> Session<T, W> {
             self.resync = has_persistent_watch.then_some(first_index);
         }
         throttled.until = until;
-        throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
+        throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.owned_chunks().into() });
         // Send only pings until the back-off is over and all requests in flight are answered. Those
         // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
@@ -72,7 +72,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn unrestored_since(&self, ready: &Ready<T>) -> Option<Zxid> {
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => ready.zxid_if_set_watches(internal),
-            Owner::Caller { .. } | Owner::Orphan { .. } => None,
+            Owner::Caller { .. } | Owner::Detached { .. } => None,
         });
 
         let backing_off = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames);
