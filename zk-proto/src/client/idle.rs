@@ -59,7 +59,7 @@ impl Idling {
         let Some(shared) = self.0.upgrade() else { return false };
         let mut state = shared.lock();
         let Some(paths) = &mut state.rechecks_in_flight else { return false };
-        let Some(index) = paths.iter().position(|checked| checked == path) else { return false };
+        let Some(index) = paths.iter().position(|rechecked| rechecked == path) else { return false };
         paths.swap_remove(index);
         true
     }
@@ -92,7 +92,7 @@ impl Idling {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
         let counted_by_tasks = state.skipped_heartbeats.take()?.count;
-        // Add the heartbeats that have become due since a task last counted them.
+        // The session counts the heartbeats that have become due since a task last did so.
         let (newly_counted, last_sent) = state.session.skip_heartbeats(now);
         Some((counted_by_tasks + newly_counted, last_sent))
     }

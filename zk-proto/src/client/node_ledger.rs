@@ -6,8 +6,14 @@
 //! deletes them. The ledger tells that task where to look, and which nodes to leave alone.
 //!
 //! Most recipes put a GUID in their nodes' names. It ends with a *tag*, a keyed hash of the
-//! parent's path, by which the task recognizes these nodes. Other names have no tag, such as those
-//! that the program chooses. The ledger records where and at which zxids those nodes were created.
+//! parent's path. Other names have no tag, such as those that the program chooses.
+//!
+//! | name | the search recognizes the node by | and leaves it alone while it has |
+//! |---|---|---|
+//! | tagged | its tag | an [`Ownership`] |
+//! | untagged | its [`Place`] and `czxid` | a [`NodeReservation`] |
+//!
+//! Releasing a node of either kind widens the [`SearchScope`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,9 +36,9 @@ const MAX_PLACES: usize = 1024;
 /// lists all ephemeral nodes of the session instead. One semaphore uses two parents.
 const MAX_PARENTS: usize = 2;
 
-/// Where recipes have released nodes, and so where the search for orphans must look.
+/// Where the search for orphans must look: wherever recipes have released nodes.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Released {
+pub(crate) enum SearchScope {
     #[default]
     Nowhere,
     /// All released nodes had tagged names, and one of these parents.
@@ -41,7 +47,7 @@ pub(crate) enum Released {
     Anywhere,
 }
 
-impl Released {
+impl SearchScope {
     fn add_parent(&mut self, parent: String) {
         match self {
             Self::Nowhere => *self = Self::Below(vec![parent]),
@@ -52,14 +58,15 @@ impl Released {
     }
 }
 
-/// Where a recipe has created nodes without a tagged name. Paths include the chroot.
+/// Where a recipe has created nodes with untagged names. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// One node, at this path.
-    Node(String),
+    /// One node, at this path. It is recorded only on its release, so it needs no reservation.
+    ReleasedNode(String),
     /// Sequential nodes, at this path plus a number.
     SequentialPrefix(String),
-    /// The children of this path, with which a work queue's consumers claim entries.
+    /// The children of this path, with which a work queue's consumers claim entries. Each has a tag
+    /// in its data, and an [`Ownership`].
     ClaimsBelow(String),
 }
 
@@ -69,7 +76,7 @@ pub(crate) struct NodeLedger {
     pub(crate) tag_key: Option<HashKey>,
     /// The tagged names that have an [`Ownership`], cut off after the tag.
     pub(crate) owned_names: BTreeSet<String>,
-    pub(crate) released: Released,
+    pub(crate) search_scope: SearchScope,
     /// For each place, the range of zxids in which a recipe may have created a node there.
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
@@ -88,10 +95,8 @@ impl fmt::Debug for NodeLedger {
 impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
-        // A recipe adds a `Place::Node` when it releases the node, so the search must now look for
-        // that node. Recipes add the other variants while their nodes are still in use.
-        if matches!(place, Place::Node(_)) {
-            self.released = Released::Anywhere;
+        if matches!(place, Place::ReleasedNode(_)) {
+            self.search_scope = SearchScope::Anywhere;
         }
         let known = self.places.entry(place).or_insert(created.clone());
         let first = *created.start().min(known.start());
@@ -109,7 +114,8 @@ impl NodeLedger {
         }
     }
 
-    /// Keeps `owned_names`, because each `Ownership` removes its own entry.
+    /// Keeps `owned_names`, because each `Ownership` removes its own entry. Keeps `search_scope`
+    /// too: a scope that is too wide misses no orphan.
     pub(super) fn end_session(&mut self) {
         self.places.clear();
         self.orphan_search = None;
@@ -118,7 +124,7 @@ impl NodeLedger {
 
     /// Returns the task to run after a reconnect, if a search is needed and possible.
     pub(super) fn orphan_search_task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
-        let may_have_orphans = !matches!(self.released, Released::Nowhere);
+        let may_have_orphans = !matches!(self.search_scope, SearchScope::Nowhere);
         if !may_have_orphans || self.lacks_get_ephemerals {
             return None;
         }
@@ -128,6 +134,13 @@ impl NodeLedger {
                 start(Background::for_recipes(shared)).await;
             }
         }))
+    }
+}
+
+impl Client {
+    /// Passes the ledger to `work`, which must not call the client: its mutex is held.
+    pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
+        work(self.session_ref.shared.lock().recipes.ledger.get_or_insert_default())
     }
 }
 
@@ -151,19 +164,12 @@ impl Drop for Ownership {
         let mut state = self.shared.lock();
         let ledger = state.recipes.ledger.get_or_insert_default();
         ledger.owned_names.remove(&self.name);
-        ledger.released.add_parent(std::mem::take(&mut self.parent));
+        ledger.search_scope.add_parent(std::mem::take(&mut self.parent));
     }
 }
 
-impl Client {
-    /// Passes the ledger to `work`, which must not call the client: its mutex is held.
-    pub(crate) fn with_ledger<T>(&self, work: impl FnOnce(&mut NodeLedger) -> T) -> T {
-        work(self.session_ref.shared.lock().recipes.ledger.get_or_insert_default())
-    }
-}
-
-/// Marks a node without a tagged name as in use by one caller, until it is dropped. Does not keep
-/// the session open.
+/// Marks an untagged node as in use, until it is dropped: neither the search for orphans nor
+/// another caller can reserve it. Does not keep the session open.
 #[derive(Debug)]
 pub(crate) struct NodeReservation {
     shared: Arc<Shared>,
@@ -190,8 +196,8 @@ impl Drop for NodeReservation {
     fn drop(&mut self) {
         self.shared.with(|state, _| {
             state.recipes.reserved_nodes.remove(&(self.session, self.created));
-            // This node has no tagged name, so `Released::Below` would not find it.
-            state.recipes.ledger.get_or_insert_default().released = Released::Anywhere;
+            // `Below` finds only tagged names.
+            state.recipes.ledger.get_or_insert_default().search_scope = SearchScope::Anywhere;
         });
     }
 }

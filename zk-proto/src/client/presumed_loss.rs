@@ -6,9 +6,10 @@
 //! confirmed at 100 s lapses at 107.5 s, and a server could expire it from 110 s on.
 //!
 //! The task may run only after the client has reconnected, when the session looks healthy again.
-//! So [`validity`](super::validity) records the time of the confirmation that has lapsed (100 s),
-//! for the task to look up. A guard is not affected by lapses from before it was held, so the task
-//! passes `ignore_lapses_before`: the session's latest confirmation when its guard became held.
+//! So [`validity`](super::validity) records the last confirmation before the lapse (100 s).
+//!
+//! Lapses from before a guard was held do not affect it. So its task passes `confirmed_when_held`:
+//! the session's latest confirmation at that time.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};
@@ -38,18 +39,19 @@ impl Client {
 
     /// Sets [`last_lapse`](Self::last_lapse) when a guard is presumed lost. If `validity` has
     /// already recorded the lapse with a cause, keeps that: the session may have recovered since.
-    pub(crate) fn record_lapse_cause(&self, ignore_lapses_before: Instant) {
+    pub(crate) fn record_lapse_cause(&self, confirmed_when_held: Instant) {
         let mut state = self.session_ref.shared.lock();
-        if state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before).is_none() {
+        let has_recorded_cause = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held).is_some();
+        if !has_recorded_cause {
             state.recipes.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }
 
     /// Returns when a server could expire the session of a guard that is presumed lost.
-    pub(crate) fn earliest_expiry(&self, ignore_lapses_before: Instant) -> Instant {
+    pub(crate) fn earliest_expiry(&self, confirmed_when_held: Instant) -> Instant {
         let state = self.session_ref.shared.lock();
-        // Count from the confirmation that lapsed, even if a newer one has arrived since.
-        let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(ignore_lapses_before);
+        // Count from before the lapse, even if a newer confirmation has arrived since.
+        let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held);
         match confirmed_before_lapse.or(state.session.last_confirmed()) {
             Some(confirmed) => confirmed + state.session.timeout(),
             // Without any confirmation, the session could expire at any time.

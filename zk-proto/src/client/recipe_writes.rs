@@ -10,14 +10,14 @@ use crate::session::late_writes::{Stall, WriteMark};
 const LOST_BATCH_COOLDOWN: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Returns the maximum size of a request, and an estimate of the bytes that the session's
-    /// authenticated ids add to an ACL.
+    /// Returns `(frame_bytes, id_bytes)`: the maximum size of a request, and an estimate of what
+    /// the session's authenticated ids add to an ACL.
     pub(crate) fn write_sizes(&self) -> (usize, usize) {
         self.session_ref.shared.lock().session.write_sizes()
     }
 
-    /// Servers keep recent transactions in memory, so recipes limit their average size. `change`
-    /// gets the credit: the bytes by which recent transactions have stayed below that limit.
+    /// Passes the *credit* to `change`: the bytes by which recent transactions have stayed below
+    /// the limit on their average size.
     pub(crate) fn with_write_credit<T>(&self, change: impl FnOnce(&mut u32) -> T) -> T {
         change(&mut self.session_ref.shared.lock().recipes.write_credit)
     }
@@ -52,11 +52,11 @@ impl Client {
         self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), czxid)
     }
 
-    /// Deletes a receipt: an ephemeral node that a transaction creates to show that it was applied.
+    /// Makes a best-effort extra delete of a receipt: an ephemeral node that a transaction creates
+    /// to show that it was applied. The recipe's own delete must still follow.
     ///
-    /// The delete skips the send queue, so that receipts do not pile up. It is sent only if the
-    /// session has many ephemeral nodes, and never resent, so the recipe must delete the receipt
-    /// too.
+    /// Acts only if the session has many ephemeral nodes. The delete overtakes the send queue, so
+    /// that receipts do not pile up, and is never resent.
     pub(crate) fn delete_receipt_early(&self, path: &str) {
         self.session_ref.shared.with(|state, wakes| {
             if state.session.wants_early_deletes() {

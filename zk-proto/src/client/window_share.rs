@@ -13,8 +13,8 @@ use std::sync::Arc;
 use super::Client;
 use crate::session::RECENT_BYTES;
 
-/// The maximum number of distinct reads that the session combines into one `multiRead`.
-const MAX_READS_PER_BATCH: usize = 256;
+/// The maximum number of distinct reads in a *bundle*, which the session sends as one `multiRead`.
+const MAX_READS_PER_BUNDLE: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct WindowShare {
@@ -43,22 +43,22 @@ impl WindowShare {
 
         let session = &state.session;
         let limits = &session.config().limits;
-        let max_node_bytes = client.small_nodes;
-        let batch_size = reads_per_batch(limits.bundled_reads, max_node_bytes);
+        let bundle_size = reads_per_bundle(limits.bundled_reads, client.max_node_bytes);
         // Requests pass through the send queue (the *backlog*), so they must fit there too.
-        let window = session.window().min(limits.backlog_requests);
-        // The session never splits a batch of reads, so both limits must allow whole batches.
-        let window = window.div_ceil(batch_size).saturating_mul(batch_size);
-        let min_window = limits.min_in_flight_requests.max(batch_size);
+        let capacity = session.window().min(limits.backlog_requests);
+        // The session never splits a bundle, so both limits must allow whole bundles.
+        let window = capacity.div_ceil(bundle_size).saturating_mul(bundle_size);
+        let ramp_start = limits.min_in_flight_requests.max(bundle_size);
 
         let used_by_others = (session.in_flight_len() + session.backlog_len()).saturating_sub(unanswered);
-        fair_share(window, used_by_others, active_jobs).min(self.ramp_up_limit(min_window, max_node_bytes)).max(1)
+        let ramp_up_limit = self.ramp_up_limit(ramp_start, client.max_node_bytes);
+        fair_share(window, used_by_others, active_jobs).min(ramp_up_limit).max(1)
     }
 
-    /// Starts at `min_window`, and grows by one request for each recent reply. If the size of the
+    /// Starts at `ramp_start`, and grows by one request for each recent reply. If the size of the
     /// nodes is known, allows `RECENT_BYTES` of replies from the start.
-    fn ramp_up_limit(&self, min_window: usize, max_node_bytes: Option<usize>) -> usize {
-        let by_replies = min_window.saturating_add(self.recent_replies as usize);
+    fn ramp_up_limit(&self, ramp_start: usize, max_node_bytes: Option<usize>) -> usize {
+        let by_replies = ramp_start.saturating_add(self.recent_replies as usize);
         let by_node_size = max_node_bytes.map_or(0, |bytes| RECENT_BYTES / bytes.max(1));
         by_replies.max(by_node_size)
     }
@@ -75,7 +75,7 @@ fn fair_share(window: usize, used_by_others: usize, active_jobs: usize) -> usize
     window.saturating_sub(used_by_others).max(window / active_jobs)
 }
 
-/// Reads are batched only if the program has declared a maximum node size.
-fn reads_per_batch(configured: usize, max_node_bytes: Option<usize>) -> usize {
-    if max_node_bytes.is_some() { configured.clamp(1, MAX_READS_PER_BATCH) } else { 1 }
+/// Reads are bundled only if the program has declared a maximum node size.
+fn reads_per_bundle(configured: usize, max_node_bytes: Option<usize>) -> usize {
+    if max_node_bytes.is_some() { configured.clamp(1, MAX_READS_PER_BUNDLE) } else { 1 }
 }

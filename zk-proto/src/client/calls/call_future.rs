@@ -85,6 +85,7 @@ impl<R: Request, T> Future for CallFuture<'_, R, T> {
                     Ok(response) => {
                         let span = mem::take(&mut unsent.span);
                         self.0 = Step::Submitted(response.with_span(span));
+                        // `poll_submit` has arranged the wake-up, so `response` needs no poll now.
                         Poll::Pending
                     }
                     Err(error) => {
@@ -107,8 +108,7 @@ enum QueuedIn {
 }
 
 impl<R: Request, T> Unsent<'_, R, T> {
-    /// Waits for room in the send queue, and submits the request. The returned future needs no
-    /// first poll: the task will be woken when it is ready.
+    /// Waits for room in the send queue, and submits the request.
     #[inline]
     fn poll_submit(&mut self, cx: &mut Context<'_>) -> Poll<Result<ResponseFuture<T>, Error>> {
         if let Some(error) = self.call.options.error.take() {
@@ -139,6 +139,7 @@ impl<R: Request, T> Unsent<'_, R, T> {
             Ok(QueuedIn::SendQueue(key)) => Poll::Ready(Ok(self.call.pending_response(key))),
             Ok(QueuedIn::WaitQueue(ticket)) => self.wait_for_room(ticket, cx),
             Err(refusal) if self.must_yield_before(&refusal) => {
+                // Fail at the next poll.
                 cx.waker().wake_by_ref();
                 Poll::Ready(Ok(self.call.failed_response(refusal.into())))
             }

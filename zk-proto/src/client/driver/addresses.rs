@@ -44,13 +44,13 @@ impl SilentAddresses {
     /// Each is recorded with its start time, so the next dial begins with the least recently tried.
     pub(crate) fn insert_abandoned_dial(&mut self, dial: &DialOrder, now: Instant) {
         let mut tried_at = dial.started_at;
-        for address in &dial.addresses {
-            self.insert(*address, tried_at);
-            let next_tried_at = tried_at + HEAD_START;
-            if now.saturating_since(next_tried_at) < HEAD_START * 3 / 4 {
+        for (index, address) in dial.addresses.iter().enumerate() {
+            let had_time = now.saturating_since(tried_at) >= HEAD_START * 3 / 4;
+            if index > 0 && !had_time {
                 break;
             }
-            tried_at = next_tried_at;
+            self.insert(*address, tried_at);
+            tried_at = tried_at + HEAD_START;
         }
     }
 

@@ -3,7 +3,12 @@
 //! In each *turn* of that loop, a `PumpDialer` polls these futures to open the links (connections)
 //! that the sans-IO `Machine` asks for.
 
-use core::{net::SocketAddr, pin::Pin, task::Poll, time::Duration};
+use core::{
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
 use std::{
     io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -17,7 +22,8 @@ use super::{
 use crate::{Instant, Next, Server, Servers, client::adapter::no_service_lookup, session::earliest};
 
 /// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must time out first: only its timeout makes later dials try that address last.
+/// machine must time out first: an address that timed out is then remembered and dialled last, but
+/// one whose `connect` failed is not.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -69,10 +75,9 @@ impl<N: Network> Dialer for NetworkDialer<N> {
         let Self { network, clock } = self.clone();
         Box::pin(async move {
             let connect = |address| network.clone().connect(address, clock.connect_timeout());
-            // Dials the addresses with staggered starts. The first to connect wins, and `silent`
-            // lists the earlier ones that have not answered.
-            let Dialled { stream, address, silent } =
-                race(addresses, connect, || clock.times().now, |_, deadline| clock.poll_timer(deadline)).await?;
+            let now = || clock.times().now;
+            let poll_timer = |_: &mut Context<'_>, deadline| clock.poll_timer(deadline);
+            let Dialled { stream, address, silent } = race(addresses, connect, now, poll_timer).await?;
             Ok(Dialled { stream: (server, stream), address, silent })
         })
     }

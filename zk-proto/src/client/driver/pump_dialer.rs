@@ -42,13 +42,13 @@ impl<N: Network> PumpDialer<N> {
         prepare: impl FnMut(LinkId, &Server, N::Stream) -> io::Result<S>,
     ) -> Next {
         let next = pump.turn_reporting_input(machine, now, |link| self.mark_address_answered(link));
-        // Dials read the time from this clock, and also the time limit of a `Next::Dial`.
+        // Store `now`, and the time limit of a `Next::Dial`, where the dial futures read them.
         self.connections.dialer.clock.begin_turn(now, &next);
 
-        // Start no link while the pump has work, because it must close the old stream first.
+        // Start no connection while the pump has work, because it must close the old stream first.
         let mut has_work = matches!(next, Next::Work);
         if !has_work {
-            has_work = self.start_wanted_links(machine, now);
+            has_work = self.start_wanted_connections(machine, now);
         }
         has_work |= self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
@@ -63,7 +63,7 @@ impl<N: Network> PumpDialer<N> {
                 let timeout = [timeout, until_deadline, polling_interval].into_iter().flatten().min();
                 Next::Wait { timeout, read, write }
             }
-            // The loop never sees `Dial`: `start_wanted_links` has handled it.
+            // The loop never sees `Dial`: `start_wanted_connections` has handled it.
             Next::Wait { .. } | Next::Work | Next::Dial { .. } => Next::Work,
             Next::End(end) => {
                 self.connections = Connections::new(self.connections.dialer.clone());
@@ -72,13 +72,13 @@ impl<N: Network> PumpDialer<N> {
         }
     }
 
-    /// Starts the links that the machine wants. Returns whether the loop needs another turn.
-    fn start_wanted_links(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        let Ok(has_started_link) = self.connections.reconcile(machine, now, |_| {}) else {
+    /// Starts the connections that the machine wants. Returns whether the loop needs another turn.
+    fn start_wanted_connections(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
+        let Ok(has_started) = self.connections.reconcile(machine, now, |_| {}) else {
             // The session has ended, which the next turn reports.
             return true;
         };
-        has_started_link
+        has_started
     }
 
     fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
@@ -87,7 +87,7 @@ impl<N: Network> PumpDialer<N> {
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }
 
-    /// Addresses that were silent are dialled last. Input on a link clears that mark.
+    /// Addresses that were silent are dialled last. Input on a connection clears that mark.
     fn mark_address_answered(&mut self, answered: LinkId) {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.id == answered) {
@@ -97,7 +97,7 @@ impl<N: Network> PumpDialer<N> {
         }
     }
 
-    /// Fails the links that require TLS and would not get it. Returns whether there was one.
+    /// Fails the connections that require TLS and would not get it. Returns whether there was one.
     fn refuse_plain_text(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
         if self.has_own_tls || machine.has_tls_layer() {
             return false;
@@ -124,8 +124,8 @@ impl<N: Network> PumpDialer<N> {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         let mut has_ended = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
-            // The pump registers only one new link per turn, and closes a stream whose link it does
-            // not know yet. So this dial has to wait for a later turn.
+            // The pump registers only one new connection per turn, and closes a stream whose id it
+            // does not know yet. So this dial has to wait for a later turn.
             if !pump.links().contains(connection.id) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! A minimal server for tests: a node's data is its path, and a write fires every watch on its node.
+//! A minimal server for tests: a node's data is its path, and a write fires all its watches.
 
 use bytes::{Bytes, BytesMut};
 

@@ -19,7 +19,7 @@ pub(super) struct DriverSleep {
     /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
     /// Whether a caller has changed the state since the last `try_park_driver`. The two flags below
-    /// count only while this is set, so that even an event loop that omits a check can sleep.
+    /// count only while this is set: in a loop that omits a check, its flag stays set forever.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,

@@ -125,16 +125,15 @@ impl Requests {
 }
 
 impl ClientState {
-    /// Queues a request. `max_node_bytes` is the limit from `Client::with_small_nodes`, which
-    /// allows the session to batch reads. `submitter` matters once the client begins to close:
-    /// background tasks may then still submit, but users may not.
+    /// Queues a request. With `max_result_bytes`, the session may batch a read. `submitter` matters
+    /// once the client begins to close: background tasks may then still submit, but users may not.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
         submitter: RefKind,
         request: &R,
         submission: Submission<R>,
-        max_node_bytes: Option<usize>,
+        max_result_bytes: Option<usize>,
         options: SubmitOptions,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
@@ -146,7 +145,7 @@ impl ClientState {
         let (request_id, watcher) = match submission {
             Submission::Plain => {
                 // With `usize::MAX`, `submit_small` acts as a plain `submit`.
-                let max_bytes = max_node_bytes.unwrap_or(usize::MAX);
+                let max_bytes = max_result_bytes.unwrap_or(usize::MAX);
                 let request_id =
                     session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
                 (request_id, None)

@@ -3,7 +3,7 @@
 //! A node can take several [`Read`]s: for example `getData`, and then `getChildren` if the `Stat`
 //! shows children. A [`RequestedNode`] collects the results until the walk returns the node.
 //!
-//! A program can declare a maximum node size, `small_nodes`. The session then *batches* adjacent
+//! A program can declare a maximum node size, `max_node_bytes`. The session then *batches* adjacent
 //! reads into one `multiRead`, which can contain only `getData` and `getChildren`.
 
 use core::{
@@ -24,7 +24,7 @@ use crate::{
     request::{Children, GetChildren, GetData, NodeData, Request},
 };
 
-/// If the walk needs only a `Stat`, and `small_nodes` is at most this, it uses a batched `getData`.
+/// Up to this `max_node_bytes`, a walk that needs only a `Stat` uses a batched `getData`.
 /// Sending this much unwanted data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
@@ -57,7 +57,7 @@ pub(super) struct Reader {
     /// The requested nodes, indexed by `NodeKey`.
     nodes: Vec<RequestedNode>,
     free_keys: Vec<NodeKey>,
-    /// Whether to get a `Stat` from a batched `getData`. Cleared when a node exceeds `small_nodes`.
+    /// Whether to get a `Stat` from a batched `getData`. Cleared by a node above `max_node_bytes`.
     stat_via_get_data: bool,
     /// The size of the largest recent node. Each data read in flight counts as this much.
     node_size_estimate: usize,
@@ -158,7 +158,7 @@ impl Reader {
             backoff: None,
             nodes: Vec::new(),
             free_keys: Vec::new(),
-            stat_via_get_data: client.small_nodes.is_some_and(|bytes| bytes <= MAX_BYTES_READ_FOR_STAT),
+            stat_via_get_data: client.max_node_bytes.is_some_and(|bytes| bytes <= MAX_BYTES_READ_FOR_STAT),
             node_size_estimate: 0,
             data_reads_in_flight: 0,
             buffered_bytes: 0,
@@ -356,7 +356,7 @@ impl Reader {
         let size = data_len(&data);
         let decayed_estimate = self.node_size_estimate - self.node_size_estimate / ESTIMATE_DECAY;
         self.node_size_estimate = size.max(decayed_estimate);
-        let is_small = self.client.small_nodes.is_some_and(|limit| size <= limit);
+        let is_small = self.client.max_node_bytes.is_some_and(|limit| size <= limit);
         if !is_small {
             self.stat_via_get_data = false;
         }

@@ -67,7 +67,7 @@ impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.known_path == KnownPath::Full {
-            record_created_nodes(client, *session, Place::Node, path, Zxid(0)..=self.last_zxid);
+            record_created_nodes(client, *session, Place::ReleasedNode, path, Zxid(0)..=self.last_zxid);
         }
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn record_created_nodes(
 
 /// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
 pub(crate) fn forget_created_node(client: &Client, path: &str) {
-    let place = Place::Node(client.root().to_server(path).into());
+    let place = Place::ReleasedNode(client.root().to_server(path).into());
     client.with_ledger(|ledger| ledger.places.remove(&place));
 }
 

@@ -13,7 +13,7 @@ use std::{ops::RangeInclusive, pin::Pin};
 use super::truncate_after_tag;
 use crate::{
     SessionId, Zxid,
-    client::{Background, Client, Error, NodeReservation, Place, Released},
+    client::{Background, Client, Error, NodeReservation, Place, SearchScope},
     code::ErrorCode,
     path,
     recipes::{
@@ -58,7 +58,7 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
     // `Below` gives the parents of all released nodes, if they are few and each node had a tag.
     // Listing their children is enough, unless the tags are in the data, as with a work queue.
-    if let Released::Below(parents) = client.with_ledger(|ledger| ledger.released.clone()) {
+    if let SearchScope::Below(parents) = client.with_ledger(|ledger| ledger.search_scope.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
             match unowned_below(client, session, &parents).await {
@@ -137,7 +137,7 @@ fn has_claims(client: &Client, parent: &str) -> bool {
 /// with its prefix.
 fn recorded_zxids(client: &Client, path: &str) -> Option<RangeInclusive<Zxid>> {
     let zxids_at = |place: Place| client.with_ledger(|ledger| ledger.places.get(&place).cloned());
-    if let Some(zxids) = zxids_at(Place::Node(path.to_owned())) {
+    if let Some(zxids) = zxids_at(Place::ReleasedNode(path.to_owned())) {
         return Some(zxids);
     }
     possible_prefixes(path).find_map(|prefix| zxids_at(Place::SequentialPrefix(prefix.into())))
