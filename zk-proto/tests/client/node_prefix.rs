@@ -41,14 +41,17 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
                 // The client learns which kind of create the server supports.
                 env.client.create("/l", b"").await.unwrap();
                 let unpolled = start_acquire(&env).await;
+                let create = if version == Version::V3_4 { OpCode::Create } else { OpCode::Create2 };
+                let count_creates = || env.requests().iter().filter(|request| request.op == create).count();
+                let creates_before = count_creates();
                 if is_reply_lost {
-                    // 3.4 has no `Create2`, so there this fault never fires.
-                    env.disconnect_at_next(OpCode::Create2, Lost::Reply);
+                    env.disconnect_at_next(create, Lost::Reply);
                 }
 
                 // Cancels a second acquire. Its cleanup must delete node 1, and spare node 0.
                 drop(start_acquire(&env).await);
 
+                assert!(count_creates() > creates_before, "the acquire has sent no {create:?} to {version:?}");
                 assert_keeps_node(&env, unpolled, 0).await;
             };
             run_unconnected(version, |builder| builder, script);

@@ -110,7 +110,10 @@ impl FaultSchedule {
     /// itself. That is no bug in the client, so the run continues if the servers can be restored.
     fn run_server_fault(&self, testbed: &Testbed, fault: Fault, rng: &mut Rng) -> io::Result<()> {
         let sleep = |span| _ = self.sleep_unless_ended(span);
-        inject_server_fault(testbed, fault, rng, sleep).or_else(|_| testbed.restore_servers(ELECTION_TIMEOUT))
+        inject_server_fault(testbed, fault, rng, sleep).or_else(|error| {
+            eprintln!("chaos: the fault {fault:?} was not injected completely: {error}");
+            testbed.restore_servers(ELECTION_TIMEOUT)
+        })
     }
 
     /// Injects client faults, with quiet gaps of 0.5 to 3 s, until the schedule ends.

@@ -31,6 +31,9 @@ use super::{
 /// How long the server may take to forget abandoned sessions.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// How long the server may fail to report its counters before the soak fails.
+const COUNTERS_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The number of tasks on each adapter.
 const TASKS: u64 = 3;
 
@@ -128,14 +131,17 @@ fn run_round(context: &SoakContext<'_>, tokio: &tokio::runtime::Runtime, round: 
 fn wait_until_quiet(server: SocketAddr, max_sessions: u64) -> ServerCounters {
     let start = Instant::now();
     loop {
-        if let Ok(counters) = measure::server_counters(server) {
-            // `+ 1` is the connection that reads the counters.
-            let is_quiet = counters.sessions <= max_sessions && counters.connections <= max_sessions + 1;
-            if is_quiet || start.elapsed() > EXPIRY_TIMEOUT {
-                // The last threads and descriptors take a moment to be released.
-                thread::sleep(Duration::from_millis(200));
-                return measure::server_counters(server).unwrap_or(counters);
+        match measure::server_counters(server) {
+            Ok(counters) => {
+                // `+ 1` is the connection that reads the counters.
+                let is_quiet = counters.sessions <= max_sessions && counters.connections <= max_sessions + 1;
+                if is_quiet || start.elapsed() > EXPIRY_TIMEOUT {
+                    // The last threads and descriptors take a moment to be released.
+                    thread::sleep(Duration::from_millis(200));
+                    return measure::server_counters(server).unwrap_or(counters);
+                }
             }
+            Err(error) => assert!(start.elapsed() < COUNTERS_TIMEOUT, "cannot read the server's counters: {error}"),
         }
         thread::sleep(Duration::from_millis(20));
     }

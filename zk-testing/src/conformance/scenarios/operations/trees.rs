@@ -112,7 +112,8 @@ pub async fn a_node_is_deleted_with_its_descendants_and_no_other(context: TestCo
 }
 
 pub async fn trees_larger_than_one_transaction_are_deleted(context: TestContext) {
-    const NODES: usize = 600;
+    // `delete_recursive` puts at most 1,000 deletes into one transaction.
+    const NODES: usize = 1_200;
     let client = context.client().await;
     client.create("/wide", b"").await.unwrap();
     let created: Vec<_> = (0..NODES).map(|number| client.create(&format!("/wide/{number}"), b"").send()).collect();
