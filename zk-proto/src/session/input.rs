@@ -2,7 +2,8 @@
 //!
 //! A large reply may take long to arrive, but a server that sends one byte a second must still time
 //! out. So an incomplete frame has its own timeout, which restarts whenever another *part* of the
-//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more.
+//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more. The link (`ready`)
+//! counts the parts, and its traffic record (`contact`) has the times.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -41,7 +42,7 @@ impl<T, W: Clone> Session<T, W> {
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {
                     match self.skip_reply(input, len, limit) {
                         Ok(Skipped::Whole) => has_taken_frame = true,
-                        Ok(Skipped::Incomplete) => break,
+                        Ok(Skipped::Nothing | Skipped::Partly) => break,
                         Err(violation) => self.drop_link(violation.into()),
                     }
                 }
@@ -69,15 +70,15 @@ impl<T, W: Clone> Session<T, W> {
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
         let has_new_bytes = input.len() > ready.unparsed_len;
-        // `backpressured` means that a full event queue has kept the session from reading. The
-        // server is not to blame for that time, so its timeout restarts even without new bytes.
-        if !has_new_bytes && !ready.backpressured {
+        // If a full event queue has kept the session from reading, the server is not to blame. Its
+        // timeout then restarts even without new bytes.
+        if !has_new_bytes && !ready.was_backpressured {
             return;
         }
         // A running client drops the connection after `max_silence`. If more time has passed, this
         // process must have been suspended, which is not the server's fault either.
         let was_suspended = contact.last_heard().plus_nanos(max_silence) <= now;
-        let was_not_reading = ready.backpressured || was_suspended;
+        let was_not_reading = ready.was_backpressured || was_suspended;
         contact.handle_bytes(now);
 
         let parts_received = if ready.skipping.is_none() {
@@ -88,7 +89,7 @@ impl<T, W: Clone> Session<T, W> {
         let is_new_frame = !contact.is_in_frame();
         let has_new_part = parts_received > ready.frame_parts;
         if is_new_frame || was_not_reading || has_new_part {
-            contact.handle_frame_progress(now);
+            contact.restart_frame_timeout(now);
             ready.frame_parts = parts_received;
         }
     }
@@ -121,16 +122,16 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Remembers what is left in `input`, for the next `handle_arrived_bytes`.
+    /// Starts or stops the frame timeout for what is left in `input`, and remembers its length.
     #[inline(always)]
     fn note_unparsed_input(&mut self, input: &BytesMut, has_taken_frame: bool) {
-        let backpressured = !self.has_event_room();
+        let is_backpressured = !self.has_event_room();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             // While a reply is skipped, `input` is empty although the frame has not ended.
             if ready.skipping.is_none() {
                 if has_taken_frame {
                     // Any remaining bytes begin the next frame, whose timeout starts now.
-                    contact.handle_frame_progress(self.now);
+                    contact.restart_frame_timeout(self.now);
                     ready.frame_parts = count_parts(input);
                 }
                 if input.is_empty() {
@@ -138,7 +139,7 @@ impl<T, W: Clone> Session<T, W> {
                 }
             }
             ready.unparsed_len = input.len();
-            ready.backpressured = backpressured;
+            ready.was_backpressured = is_backpressured;
         }
     }
 

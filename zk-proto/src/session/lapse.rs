@@ -1,13 +1,16 @@
-//! Computes when guards, such as held locks, *lapse*: the session may have expired, so they count
-//! as lost.
+//! Tells when guards, such as held locks, *lapse*: the session may have expired, so they count as
+//! lost.
 //!
 //! A reply *confirms* the session if it proves that the session was alive when the request was
-//! sent. Suppose that the last such request was sent at 0 s, with a session timeout of 30 s and a
-//! safety margin of 5 s. Guards then lapse at 25 s (`valid_until`).
+//! sent. `Liveness` computes two deadlines from the last such request:
 //!
-//! A very large margin would make guards lapse between two heartbeats of a healthy connection. So
-//! while the session is connected, they last at least half the timeout (`lapses_at`). After a
-//! disconnect, the session is really at risk, so the whole margin applies.
+//! | deadline | time after the request | applies |
+//! |---|---|---|
+//! | `valid_until` | the session timeout minus a safety margin | after a disconnect |
+//! | `connected_lapse_deadline` | the same, but at least half the timeout | otherwise |
+//!
+//! The second keeps a very large margin from ending guards between two heartbeats of a healthy
+//! connection.
 
 use super::Session;
 #[cfg(feature = "recipes")]
@@ -15,31 +18,31 @@ use super::State;
 use crate::Instant;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns when guards lapse while the session is connected. Only a confirmation postpones
-    /// this: other incoming bytes do not show that the server hears the client.
-    pub(crate) fn lapses_at(&self) -> Option<Instant> {
+    /// Only a confirmation postpones this: other incoming bytes do not show that the server hears
+    /// the client.
+    pub(crate) fn connected_lapse_deadline(&self) -> Option<Instant> {
         self.liveness.lapses_at()
     }
 
     #[cfg(feature = "recipes")]
     pub(crate) fn is_confirmation_too_old(&self, now: Instant) -> bool {
-        self.lapses_at().is_some_and(|deadline| deadline <= now)
+        self.connected_lapse_deadline().is_some_and(|deadline| deadline <= now)
     }
 
-    /// Returns when guards lapse in the current state.
+    /// Returns the deadline that applies now. The client records a lapse once it has passed.
     #[cfg(feature = "recipes")]
     pub(crate) fn lapse_deadline(&self) -> Option<Instant> {
         match self.state() {
             State::Suspended { .. } | State::PresumedLost => self.valid_until(),
-            State::Connecting | State::Connected { .. } | State::Ended(_) => self.lapses_at(),
+            State::Connecting | State::Connected { .. } | State::Ended(_) => self.connected_lapse_deadline(),
         }
     }
 
-    /// Returns the `valid_until` that `State::Suspended` has announced, or else the current one.
+    /// Returns the `valid_until` that a guard reports to its holder.
     ///
-    /// During a reconnect, the handshake extends `valid_until` while the state is still
-    /// `Suspended`. A background task still ends each guard at the announced time, so a guard must
-    /// report that time to its holder.
+    /// While suspended, that is the time in `State::Suspended`, at which the guard's background
+    /// task ends it. It can be earlier than `lapse_deadline`, because the handshake of a reconnect
+    /// confirms the session before the state changes.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {

@@ -42,19 +42,10 @@ impl<T, W: Clone> Machine for Session<T, W> {
         attempt.stage = Some(stage);
         match stage {
             Stage::Connect { addresses } => {
-                // `rotation` is the dialling order. If it has only one host name, each address of
-                // that name counts as a server.
-                let previous_count = self.rotation.servers_per_name();
-                self.rotation.note_addresses(addresses);
-                // A server that is behind the session's zxid closes the handshake.
-                // `closed_handshakes` records such servers by address index. With a different
-                // number of addresses, those indices are invalid.
-                if self.rotation.servers_per_name() != previous_count {
-                    self.closed_handshakes = None;
-                }
                 attempt.addresses = addresses;
                 // The address timer runs only during the TLS and ZooKeeper handshakes.
                 attempt.address_deadline = None;
+                self.note_address_count(addresses);
             }
             Stage::Tls => attempt.start_address_timer(self.now, dials),
             _ => attempt.address_deadline = None,
@@ -170,6 +161,17 @@ impl<T, W: Clone> Machine for Session<T, W> {
 }
 
 impl<T, W: Clone> Session<T, W> {
+    /// Notes how many addresses the dialled name has. If it is the only name, each address counts
+    /// as a server.
+    fn note_address_count(&mut self, addresses: usize) {
+        let previous_count = self.rotation.servers_per_name();
+        self.rotation.note_addresses(addresses);
+        if self.rotation.servers_per_name() != previous_count {
+            // This record identifies servers by address index, which is no longer valid.
+            self.closed_handshakes = None;
+        }
+    }
+
     fn link_closed(&mut self, link: LinkId, cause: impl FnOnce() -> DisconnectReason) {
         if self.phase.is(link) {
             self.handle_closed(cause());

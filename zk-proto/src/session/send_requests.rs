@@ -16,7 +16,7 @@ use super::{
     },
 };
 use crate::{
-    Limits, Transmit,
+    Instant, Limits, Transmit,
     code::{ErrorCode, OpCode},
 };
 
@@ -36,36 +36,22 @@ impl<T, W: Clone> Session<T, W> {
         // Everything except credentials renews the session on the server. That includes what
         // `transmit` already has, such as a ping.
         let mut renews_session = transmit.has_remaining();
-        // The requests that this server is known not to support.
-        let mut refused = Vec::new();
+        let mut unsupported = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
         // the link awaits its last replies before a move to another server (`leaving`).
         if ready.replay.is_none() && !ready.leaving {
-            let free_slots = limits.in_flight_requests.saturating_sub(ready.in_flight.len());
             let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
-            let Self { send_queue, auths: credentials, bundling, .. } = self;
-            let batch_limits = BatchLimits {
-                // `helping_bytes` is the configured size limit for a whole batch. `room` counts
-                // only new bytes, so add those that `transmit` already has.
-                limit_bytes: limits.helping_bytes.min(room.bytes.saturating_add(transmit.remaining())),
-                // A read weighs more than a write, because its reply can be large.
-                limit_weight: room.weight,
-                // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
-                limit_frames: room.frames.min(free_slots),
-                limit_requests: free_slots,
-                is_idle: ready.in_flight.is_empty(),
-                now,
-                unsupported: ready.unsupported,
-            };
+            let batch_limits = ready.batch_limits(room, transmit.remaining(), limits, now);
+            let Self { send_queue, auths, bundling, .. } = self;
             let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
             let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key: self.watches.hash_key });
 
-            let on_refused = |entry| refused.push(entry);
+            let on_unsupported = |entry| unsupported.push(entry);
             let on_sent = |entry: Entry<T>| match entry.owner {
                 // Replies to credentials can overtake others, so they have their own queue.
                 Owner::Session(Internal::Auth(index)) => {
-                    credentials[index].sent = true;
-                    ready.auths.push_back(index);
+                    auths[index].sent = true;
+                    ready.auths_in_flight.push_back(index);
                 }
                 _ => {
                     renews_session = true;
@@ -73,7 +59,7 @@ impl<T, W: Clone> Session<T, W> {
                 }
             };
             // The gate holds writes back while a request that may be unsupported is in flight.
-            send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_refused);
+            send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_unsupported);
         }
 
         if renews_session {
@@ -82,8 +68,8 @@ impl<T, W: Clone> Session<T, W> {
                 contact.handle_requests_sent(now);
             }
         }
-        if !refused.is_empty() {
-            for entry in refused {
+        if !unsupported.is_empty() {
+            for entry in unsupported {
                 self.fail_entry(entry, RequestError::Server(ErrorCode::Unimplemented));
             }
         }
@@ -100,6 +86,25 @@ impl<T> Ready<T> {
         }
         let room = self.window.room(limits.min_in_flight_requests);
         if has_guards { Room { bytes: room.bytes.min(BATCH_BYTES_WITH_GUARDS), ..room } } else { room }
+    }
+
+    /// Combines the window's `room` with the configured `limits`. The batch already has
+    /// `used_bytes`, which `room` does not include.
+    #[inline(always)]
+    fn batch_limits(&self, room: Room, used_bytes: usize, limits: &Limits, now: Instant) -> BatchLimits {
+        let max_batch_bytes = limits.helping_bytes;
+        let free_slots = limits.in_flight_requests.saturating_sub(self.in_flight.len());
+        BatchLimits {
+            limit_bytes: max_batch_bytes.min(room.bytes.saturating_add(used_bytes)),
+            // A read weighs more than a write, because its reply can be large.
+            limit_weight: room.weight,
+            // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
+            limit_frames: room.frames.min(free_slots),
+            limit_requests: free_slots,
+            is_idle: self.in_flight.is_empty(),
+            now,
+            unsupported: self.unsupported,
+        }
     }
 
     /// Returns whether small reads may be combined into one `multiRead`.

@@ -1,7 +1,7 @@
 //! Skips a reply above the size limit: its request fails, and its bytes are discarded as they
 //! arrive. The connection stays open.
 //!
-//! Such a reply may take longer than the read timeout to arrive. So [`oversize`] divides it into
+//! Such a reply may take longer than the frame timeout to arrive. So [`oversize`] divides it into
 //! equal *parts*, and the arrival of each part restarts the timeout.
 
 use alloc::{boxed::Box, vec::Vec};
@@ -17,7 +17,7 @@ use super::{
     liveness::Contact,
     requests::{
         entry::{DetachedCaller, Entry, Owner},
-        oversize::{self, Skipped, Skipping, parts},
+        oversize::{self, Skipped, Skipping, parts as count_parts},
     },
     stats::SessionStats,
 };
@@ -29,13 +29,12 @@ use crate::{
 
 impl<T, W: Clone> Session<T, W> {
     /// Starts to skip the frame at the front of `input`, whose length `len` exceeds `limit`.
-    /// Returns `Incomplete` if more input is needed, for the header or for the body.
     ///
     /// Only the reply to a caller's request may be that large. Any other frame is a violation.
     #[cold]
     pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
         // `handle_frames` calls this only after the handshake.
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Incomplete) };
+        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Nothing) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
@@ -43,36 +42,30 @@ impl<T, W: Clone> Session<T, W> {
         if is_internal || !is_plausible_reply {
             return Err(too_long());
         }
-        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Incomplete) };
+        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Nothing) };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
             return Err(too_long());
         }
 
         let request_count = usize::from(oldest.requests_in_frame);
-        let op = oldest.op;
-        let promised_size = oldest.promised_size;
-
-        // The session may have *bundled* several reads into a `multiRead`. Each result alone may
-        // fit the limit, so the reads are resent one by one. That is not allowed if a later request
-        // is in flight: the reads must not see its effect.
-        let will_resend = request_count > 1 && ready.in_flight.len() == request_count;
+        let &Entry { op, promised_size, .. } = oldest;
+        // The reply may be for a *bundle*: several reads in one `multiRead`. Each result alone may
+        // fit the limit, so these reads do not fail, and `handle_reply_without_body` resends them
+        // one by one. But they fail if a later request is in flight: they must not see its effect.
+        let can_resend_singly = request_count > 1 && ready.in_flight.len() == request_count;
         // An error in the header takes precedence over `ReplyTooLarge`.
-        if header.err == ErrorCode::Ok && !will_resend {
+        if header.err == ErrorCode::Ok && !can_resend_singly {
             self.fail_oldest_as_too_large(request_count, len);
         }
-
-        // With `submit_small`, a caller promises a maximum result size, so that its read can be
-        // bundled. Check whether this reply breaks that promise. The size of each result is
-        // unknown, but at least one is as large as the average.
-        let average_size = len.saturating_sub(ReplyHeader::MIN_BYTES) / request_count;
-        self.check_promised_size(op, promised_size, average_size);
+        // Stop bundling such reads if a result is larger than its caller has promised.
+        self.check_promised_size(op, promised_size, min_size_of_largest_result(len, request_count));
         self.handle_reply_without_body(&header, len)?;
         Ok(self.begin_skipping(input, len))
     }
 
-    /// Passes an empty body to the usual reply handler, which removes the requests from `in_flight`
-    /// and reports any error in `header`. For a bundle, the missing results trigger the resend.
+    /// Passes an empty body to the usual reply handler. That removes the requests from `in_flight`,
+    /// reports any error in `header`, and resends the reads of a bundle, whose results are missing.
     fn handle_reply_without_body(&mut self, header: &ReplyHeader, len: usize) -> Result<(), Violation> {
         self.handle_server_message(header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
@@ -112,20 +105,24 @@ impl<T, W: Clone> Session<T, W> {
             return Skipped::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // Restart the read timeout, and remember how many parts have arrived so far.
-            contact.handle_frame_progress(self.now);
+            contact.restart_frame_timeout(self.now);
             ready.frame_parts = parts_skipped;
             ready.skipping = Some(Box::new(skipping));
         }
-        Skipped::Incomplete
+        Skipped::Partly
     }
+}
+
+/// The sizes of a skipped reply's results are unknown, but one is at least as large as the average.
+fn min_size_of_largest_result(reply_len: usize, result_count: usize) -> usize {
+    reply_len.saturating_sub(ReplyHeader::MIN_BYTES) / result_count
 }
 
 impl<T> Ready<T> {
     /// Discards the newly arrived bytes of the reply that is being skipped.
     ///
-    /// The read timeout follows whichever frame is still arriving: this reply or, once it has
-    /// ended, the next frame. Returns how many parts of that frame have arrived.
+    /// Returns how many parts of the current frame have arrived, so that the caller can restart the
+    /// frame timeout. Once the reply has ended, the current frame is the next one.
     #[cold]
     pub(super) fn continue_skipping(
         &mut self,
@@ -140,6 +137,7 @@ impl<T> Ready<T> {
         }
         self.skipping = None;
         contact.handle_frame_end();
-        parts(input)
+        // `input` now begins with the next frame.
+        count_parts(input)
     }
 }

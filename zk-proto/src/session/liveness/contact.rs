@@ -59,7 +59,7 @@ pub(in crate::session) struct Contact {
     /// When bytes last arrived.
     pub(super) last_heard: Instant,
     /// While a frame is partly received: when it last made
-    /// [progress](Self::handle_frame_progress). `None` between frames.
+    /// [progress](Self::restart_frame_timeout). `None` between frames.
     pub(super) last_frame_progress: Option<Instant>,
     /// The session does not leave a silent server before this time. It is moved forward when the
     /// driver sends a heartbeat late, because the server then needs more time to answer.
@@ -139,7 +139,7 @@ impl Contact {
     /// Records that a frame has begun to arrive, or that another sizeable part of it has arrived.
     /// [`oversize`](crate::session::requests::oversize) defines the size of a part.
     #[inline]
-    pub(crate) fn handle_frame_progress(&mut self, now: Instant) {
+    pub(crate) fn restart_frame_timeout(&mut self, now: Instant) {
         self.last_frame_progress = Some(now);
     }
 

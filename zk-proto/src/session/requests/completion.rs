@@ -154,7 +154,7 @@ impl<T, W: Clone> Session<T, W> {
                 // has set only the one-shot watches (`WatchManagerOptimized`).
                 self.drop_persistent_watches();
             }
-            Internal::SetWatches { .. } | Internal::SetWatch { .. } => check_watches_set(error)?,
+            Internal::SetWatches { .. } | Internal::SetMissingWatch { .. } => check_watches_set(error)?,
             Internal::SetTrackerWatch(tracker) => {
                 check_watches_set(error)?;
                 self.watches.get_or_create().confirm_tracker_watch(tracker);

@@ -62,8 +62,10 @@ impl Skipping {
     }
 }
 
-/// How much of a reply above the limit has arrived.
+/// How much of a reply above the limit was discarded.
 pub(in crate::session) enum Skipped {
+    /// The header has not arrived yet.
+    Nothing,
+    Partly,
     Whole,
-    Incomplete,
 }

@@ -1,21 +1,20 @@
 //! Chooses how to request a new watch.
 //!
-//! Before 3.9, a server keeps only one watch mode for each path, the last one set (ZOOKEEPER-4466).
-//! If `/a` has a persistent watch, a `getData /a` with a watch would replace it. So the client
-//! sends the read without the watch flag, and fires the one-shot watch itself from the persistent
-//! watch's events. The persistent watch *carries* the one-shot watch.
+//! Before 3.9, a server has two watch tables, data and child. A persistent or recursive watch is in
+//! both. Each table keeps one watch per path, the last one set (ZOOKEEPER-4466).
+//!
+//! If `/a` has a persistent watch, a `getData /a` with a watch would thus replace it. So the
+//! session omits the watch flag, and fires the one-shot watch from the persistent watch's events.
+//! The one-shot watch is *carried*, and the persistent watch is its *carrier*.
 //!
 //! | new watch | its carrier | the request asks for |
 //! |---|---|---|
 //! | data, exists | persistent or recursive | no watch |
 //! | child | persistent, if there is no recursive one | no watch |
-//! | persistent, before 3.9 | recursive | the recursive watch again |
+//! | persistent | recursive | the recursive watch again |
 //!
-//! A recursive watch cannot carry a child watch, because it omits children that the session may not
-//! read. It may also have replaced the path's persistent watch, which then cannot carry one either.
-//!
-//! The client carries one-shot watches even on 3.9. It sets a persistent watch beside a recursive
-//! one only if it knows that the server keeps both. An event with a zxid (since 3.9) shows that.
+//! The first two rows apply to every server. The last applies unless the server is known to keep
+//! both watches. [`can_carry`] has the reasons for these pairs.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -47,9 +46,9 @@ impl<W: Clone> Registry<W> {
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.distinct_watches(path) {
-            // `Abandoned` means that the caller has dropped the watch before the reply. The server
-            // still sets it, so a persistent one can still be a carrier.
+            // The server still sets a watch that its caller has abandoned, so it can be a carrier.
             if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
+                // This differs from `watch.kind` only in the last row of the table above.
                 kinds.insert(watch.requested_kind());
             }
         }
@@ -92,18 +91,12 @@ impl<W: Clone> Registry<W> {
 
     /// Returns whether the request for the pending watch `id` must be sent even if its caller
     /// withdraws it.
-    ///
-    /// That holds for a carrier, and in one more case. A server has separate tables for data and
-    /// child watches, each with its own mode per path. A persistent watch is in both. Suppose that:
-    ///
-    /// 1. `/a` has a persistent watch, and a recursive watch is queued.
-    /// 2. A child watch is queued next. It has no carrier, so its read has the watch flag.
-    ///
-    /// That read replaces the persistent watch in the child table. The client must then derive the
-    /// persistent watch's child events from the recursive watch, so it still needs that one.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
+        // A child watch that was queued after a recursive watch has kept its watch flag, so it can
+        // replace a persistent watch. The session must then derive the persistent watch's child
+        // events from the recursive watch.
         let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
         is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
     }

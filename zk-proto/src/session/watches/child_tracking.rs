@@ -14,8 +14,8 @@
 //! 3. sets the child watch again, by a `setWatches` with the `pzxid` of the reply. If the child
 //!    list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
 //!
-//! A 3.9 server keeps both watches. But the session recognizes 3.9 only by the first event with a
-//! zxid, so it may have started trackers by then.
+//! A 3.9 server keeps both watches. But the session learns that (`server_keeps_all_modes`) only
+//! from the first event with a zxid, so it may have started trackers by then.
 
 use alloc::sync::Arc;
 
@@ -68,7 +68,7 @@ enum ChildWatch {
 
 /// What to do with an event for the persistent watches on its path.
 #[derive(PartialEq, Eq)]
-pub(super) enum ForPersistent {
+pub(super) enum PersistentDelivery {
     Deliver,
     Suppress,
 }
@@ -189,6 +189,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Updates the tracker of `path`, if any, for an event that the server has sent for that path.
+    /// Returns whether the path's persistent watches get the event.
     ///
     /// `was_derived` says that the session has derived a `NodeChildrenChanged` for `path` from the
     /// previous event. The child watch then reports the same change a second time.
@@ -198,11 +199,15 @@ impl<W: Clone> Registry<W> {
         path: PathKey,
         zxid: Option<Zxid>,
         was_derived: bool,
-    ) -> ForPersistent {
-        if self.server_kept_persistent(path) {
-            // The server has turned out to keep several modes, so it reports every change itself.
+    ) -> PersistentDelivery {
+        if self.server_notifies_persistent(path) {
+            // No tracker is needed. A catch-up event can still arrive after its tracker is gone.
             self.child_trackers.remove(&path);
-            return if self.is_catch_up_event(kind, zxid) { ForPersistent::Suppress } else { ForPersistent::Deliver };
+            return if self.is_catch_up_event(kind, zxid) {
+                PersistentDelivery::Suppress
+            } else {
+                PersistentDelivery::Deliver
+            };
         }
         match kind {
             WatchedEventKind::NodeChildrenChanged => return self.track_children_changed(path, was_derived),
@@ -210,16 +215,16 @@ impl<W: Clone> Registry<W> {
             WatchedEventKind::NodeDeleted => self.track_deletion(path),
             WatchedEventKind::NodeDataChanged | WatchedEventKind::Resync | WatchedEventKind::Unsupported => {}
         }
-        ForPersistent::Deliver
+        PersistentDelivery::Deliver
     }
 
-    /// Detects the catch-up event of a tracker's child watch. Since 3.9, only catch-up events lack
-    /// a zxid. The persistent watch has already received its own event for that change.
+    /// Detects the catch-up event of a tracker's child watch. If the server sends zxids, only
+    /// catch-up events lack one. The persistent watch has had its own event for that change.
     fn is_catch_up_event(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> bool {
         kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() && self.events_have_zxid
     }
 
-    fn track_children_changed(&mut self, path: PathKey, was_derived: bool) -> ForPersistent {
+    fn track_children_changed(&mut self, path: PathKey, was_derived: bool) -> PersistentDelivery {
         // Unless the child watch is `Set`, this may be a late or catch-up event for a change that
         // was already reported.
         let may_be_duplicate =
@@ -227,10 +232,10 @@ impl<W: Clone> Registry<W> {
         if may_be_duplicate {
             // If it was not a duplicate, the reply to the `exists` reveals the missed change.
             self.schedule_exists(path);
-            return ForPersistent::Suppress;
+            return PersistentDelivery::Suppress;
         }
         self.track_reported_change(path);
-        ForPersistent::Deliver
+        PersistentDelivery::Deliver
     }
 
     /// Counts a delivered `NodeChildrenChanged`, whether derived or sent by the server.

@@ -1,16 +1,17 @@
 //! Records a watch as set when its request has succeeded.
 //!
-//! Before 3.9, a server keeps only the last watch mode set on a path (ZOOKEEPER-4466). If `/a` has
-//! a persistent or recursive watch, a `getData /a` with a watch would replace it. So the session
-//! omits the watch flag, on every server version, and fires the one-shot watch from the existing
-//! watch's events. The one-shot watch is *carried*, and the existing one is its *carrier*.
+//! Before 3.9, a server has two watch tables, data and child. A persistent or recursive watch is in
+//! both. Each table keeps one watch per path, the last one set (ZOOKEEPER-4466). So a read omits
+//! its watch flag if a persistent or recursive watch can supply its event. That watch is the
+//! *carrier*, and the read's watch is *carried*.
 //!
-//! In two cases, the session must set a one-shot watch after the reply:
+//! After the reply, the server can lack a watch in three cases:
 //!
-//! * The `getData /a` has omitted its watch flag, but the carrier is gone by the time of the reply.
-//! * Before 3.9, a new recursive watch on `/a` has replaced a child watch. A recursive watch gets
-//!   no child events, so it cannot be the carrier. Setting the child watch again leaves the
-//!   recursive watch working, because the server keeps child watches in a separate table.
+//! * The watch was to be carried, but its carrier is gone. The session sets it after all.
+//! * A new recursive watch has replaced a child watch. The session sets the child watch again. That
+//!   does no harm to the recursive watch, which needs only its entry in the data table.
+//! * A recursive watch has taken the place of a persistent one. The session then starts
+//!   [`child_tracking`](super::child_tracking), because a recursive watch gets no child events.
 
 use alloc::sync::Arc;
 
@@ -32,22 +33,29 @@ pub(super) struct FollowUp {
 type MissingWatch = (Arc<str>, WatchKind);
 
 impl<W: Clone> Registry<W> {
-    /// Handles the successful reply for watch `id`. `kind` is the kind of watch that resulted: for
-    /// an `exists`, it depends on whether the node was found.
+    /// Handles the successful reply for watch `id`. `kind` differs from the watch's kind only for
+    /// an `exists`, where it depends on whether the node was found.
     pub(super) fn confirm(&mut self, id: WatchId, kind: WatchKind, last_zxid: Zxid) -> FollowUp {
-        let Some(&Watch { path, carried, stage, .. }) = self.slots.get(id) else { return FollowUp::default() };
+        let Some(pending) = self.slots.get(id) else { return FollowUp::default() };
+        let &Watch { path, carried, stage, .. } = pending;
+        // A persistent watch that a recursive one carries was requested as recursive.
+        let requested_kind = pending.requested_kind();
         // The server sets a watch even if its caller has abandoned it before the reply.
-        let has_watcher = stage != Stage::Abandoned;
-        let kind_on_server = self.mark_answered(id, path, kind);
+        let is_wanted = stage != Stage::Abandoned;
+        self.change(id, path, |watch| {
+            watch.kind = kind;
+            if is_wanted {
+                watch.stage = Stage::Confirmed;
+            }
+        });
 
         let missing = if kind.is_persistent() {
-            self.confirm_persistent(path, kind_on_server, has_watcher, last_zxid)
+            self.confirm_persistent(path, requested_kind, is_wanted, last_zxid)
         } else if !carried {
             // The usual case: the read has set its own watch.
             self.paths.get_mut(path).on_server.insert(List::of(kind));
             None
-        } else if has_watcher && !self.has_carrier(path, kind) {
-            // The carrier is gone, so the watch must be set after all.
+        } else if is_wanted && !self.has_carrier(path, kind) {
             self.change(id, path, |watch| watch.carried = false);
             Some(self.mark_as_set(path, kind))
         } else {
@@ -55,47 +63,27 @@ impl<W: Clone> Registry<W> {
             None
         };
 
-        if has_watcher {
+        if is_wanted {
             return FollowUp { unused: None, missing };
         }
         self.remove(id, path);
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Confirms the watch unless it is abandoned. Returns the kind that the server has set.
-    ///
-    /// That is `kind`, with one exception. If a caller adds a persistent watch to a path that has a
-    /// recursive one, the session requests the recursive mode again, so as not to replace it.
-    fn mark_answered(&mut self, id: WatchId, path: PathKey, kind: WatchKind) -> WatchKind {
-        let mut kind_on_server = kind;
-        self.change(id, path, |watch| {
-            watch.kind = kind;
-            // Call this first: once the watch is confirmed, `requested_kind` just returns `kind`.
-            kind_on_server = watch.requested_kind();
-            if watch.stage != Stage::Abandoned {
-                watch.stage = Stage::Confirmed;
-            }
-        });
-        kind_on_server
-    }
-
     /// Records a persistent or recursive watch. Returns the child watch that it replaced, if any.
     fn confirm_persistent(
         &mut self,
         path: PathKey,
-        kind_on_server: WatchKind,
-        has_watcher: bool,
+        requested_kind: WatchKind,
+        is_wanted: bool,
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
-        self.paths.get_mut(path).on_server.insert(List::of(kind_on_server));
+        self.paths.get_mut(path).on_server.insert(List::of(requested_kind));
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
-        // A watch that its caller still wants becomes a carrier. Before 3.9, so does an abandoned
-        // one: it has replaced the path's other watches, which now depend on its events.
-        let is_dispensable = !has_watcher && self.server_keeps_all_modes;
-        let missing = if is_dispensable { None } else { self.start_carrying(path, kind_on_server) };
-        // If a recursive watch has replaced a persistent one, child events stop after `last_zxid`.
-        // The session then sets a child watch of its own to supply them.
+        // Before 3.9, even an abandoned watch has replaced the path's others, and must carry them.
+        let becomes_carrier = is_wanted || !self.server_keeps_all_modes;
+        let missing = if becomes_carrier { self.start_carrying(path, requested_kind) } else { None };
         self.track_children_if_replaced(path, last_zxid);
         missing
     }
@@ -109,17 +97,16 @@ impl<W: Clone> Registry<W> {
     /// Lets a new persistent or recursive watch carry the confirmed watches of its path. Returns
     /// the child watch to set again, if any.
     fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
-        let replaced_child_watch = List::of(carrier) == List::Recursive && !self.server_keeps_all_modes;
-        // The closure gives the new `carried` flag, or `None` to keep it. Pending watches are
-        // skipped: their requests are already encoded, so their watch flags cannot change.
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
-            // A persistent watch may have carried the child watch, but has been replaced too.
-            WatchKind::Child if replaced_child_watch => Some(false),
-            _ if can_carry(KindSet::of(carrier), kind) => Some(true),
-            _ => None,
+        let replaces_child_watch = carrier == WatchKind::PersistentRecursive && !self.server_keeps_all_modes;
+        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |watch| {
+            if watch.kind == WatchKind::Child && replaces_child_watch {
+                // If a persistent watch has carried it so far, that one is replaced too.
+                return false;
+            }
+            watch.carried || can_carry(KindSet::of(carrier), watch.kind)
         });
         let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
-        let lacks_child_watch = replaced_child_watch && self.distinct_watches(path).any(is_confirmed_child);
+        let lacks_child_watch = replaces_child_watch && self.distinct_watches(path).any(is_confirmed_child);
         lacks_child_watch.then(|| self.mark_as_set(path, WatchKind::Child))
     }
 

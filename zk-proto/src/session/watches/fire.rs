@@ -6,13 +6,13 @@
 //! 2. the recursive watches on `/a/b`, `/a` and `/`;
 //! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
 //!
-//! Step 3 exists because, before 3.9, a recursive watch replaces a persistent one on the same path.
-//! The server then sends no `NodeChildrenChanged` for the persistent watch, which is marked as
-//! `carried` by the recursive one.
+//! Step 3 exists because a recursive watch gets no `NodeChildrenChanged`, and before 3.9 it
+//! replaces a persistent watch on the same path. A persistent watch that may have been replaced is
+//! marked as `carried`.
 
 use super::{
     PathKey, Registry, Removal, Watch,
-    child_tracking::ForPersistent,
+    child_tracking::PersistentDelivery,
     lists::{List, fired_lists, receives},
 };
 use crate::{
@@ -50,11 +50,9 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
-        // Only servers from 3.9 on send a zxid. They also keep watches of several modes on one
-        // path. ClickHouse Keeper does that without sending zxids, so there are two flags.
-        self.server_keeps_all_modes |= zxid.is_some();
-        self.events_have_zxid |= zxid.is_some();
-
+        if zxid.is_some() {
+            self.note_event_with_zxid();
+        }
         let event = ServerEvent { kind, path: server_path, zxid };
         let removal = self.notify_own_path(event, may_be_catch_up, &mut notify);
         // Recursive watches never get `NodeChildrenChanged`, though another watch may cause one.
@@ -76,18 +74,18 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        // If the previous event led to a derived `NodeChildrenChanged`, this is the parent's path.
-        let just_derived = self.derived_event_path.take();
+        let previous_derived_path = self.derived_event_path.take();
         let key = self.paths.find(event.path)?;
         if !may_be_catch_up {
-            // `on_server` mirrors which of the server's watch lists (data, child, …) have the path.
+            // The event has used up the server's one-shot watches.
             self.paths.get_mut(key).on_server.remove_all(fired_lists(event.kind));
         }
-        // If the path also has a one-shot child watch, the server does send `NodeChildrenChanged`.
-        // That duplicates the derived event, so `track_event` suppresses it.
-        let for_persistent = self.track_event(event.kind, key, event.zxid, just_derived == Some(key));
+        // If the path has a child watch, the server sends its own `NodeChildrenChanged` after the
+        // event from which step 3 has derived one. Persistent watches must not get both.
+        let follows_derived_event = previous_derived_path == Some(key);
+        let delivery = self.track_event(event.kind, key, event.zxid, follows_derived_event);
         let gets_event = |watch: &Watch<W>| {
-            let is_duplicate = watch.kind == WatchKind::Persistent && for_persistent == ForPersistent::Suppress;
+            let is_duplicate = watch.kind == WatchKind::Persistent && delivery == PersistentDelivery::Suppress;
             receives(watch.kind, event.kind) && !is_duplicate
         };
         self.notify_path(event, key, gets_event, notify)
@@ -107,10 +105,6 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Derives a `NodeChildrenChanged` for `server_path` from the creation or deletion of a child.
-    ///
-    /// Carried persistent watches depend on this event. One-shot child watches get it too: the
-    /// server normally notifies them itself, but may have lost them briefly while it set the
-    /// recursive watch.
     fn notify_parent(
         &mut self,
         server_path: &str,
@@ -122,12 +116,13 @@ impl<W: Clone> Registry<W> {
         if !record.on_server.contains(List::Recursive) {
             return None;
         }
-        // The same transaction uses up the one-shot watch on the server.
+        // The child's creation or deletion also fires the server's child watch.
         record.on_server.remove(List::Child);
-        // A server that keeps several modes has not replaced the watch, even if it is `carried`.
-        let server_notifies_persistent = self.server_kept_persistent(key);
+        let server_notifies_persistent = self.server_notifies_persistent(key);
         let kind = WatchedEventKind::NodeChildrenChanged;
         let gets_event = |watch: &Watch<W>| match watch.kind {
+            // The server may lack this watch: a new recursive watch replaces it, until the session
+            // has set it again.
             WatchKind::Child => true,
             WatchKind::Persistent => watch.carried && !server_notifies_persistent,
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,

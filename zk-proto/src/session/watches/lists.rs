@@ -35,6 +35,13 @@ impl List {
     }
 }
 
+pub(in crate::session) type ListSet = Set<List>;
+pub(super) type KindSet = Set<WatchKind>;
+
+/// A set of enum variants, in one byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct Set<T>(u8, PhantomData<T>);
+
 // Built from bits, because `Set::of` is not `const`.
 pub(super) const PERSISTENT_LISTS: ListSet = Set(1 << List::Persistent as u8 | 1 << List::Recursive as u8, PhantomData);
 
@@ -49,25 +56,20 @@ pub(super) fn persistent_kinds(lists: ListSet) -> KindSet {
     kinds
 }
 
-/// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of
-/// `kind`. They can if they get every event that it would get, so that it needs no entry of its own
-/// on the server.
-///
-/// A recursive watch cannot carry a child watch, because their ACL checks differ. The recursive
-/// watch reports a child only if the session may read that child, whereas the child watch needs
-/// only the permission to read the parent.
+/// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of `kind`:
+/// supply its events, so that it needs no entry of its own on the server.
 pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let persistent = kinds.contains(WatchKind::Persistent);
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
-        WatchKind::PersistentRecursive => false,
-        // The ACL checks differ here too, but before 3.9 a server cannot keep both watches. The
-        // session derives the child events from creations and deletions of children.
-        WatchKind::Persistent => recursive,
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
-        // Before 3.9, a server keeps one watch mode per path (ZOOKEEPER-4466), so the recursive
-        // watch may have replaced the persistent one.
+        // A recursive watch omits the children that the session may not read. Before 3.9, it may
+        // also have replaced the persistent watch (ZOOKEEPER-4466).
         WatchKind::Child => persistent && !recursive,
+        // A forced exception: those children are omitted here too, but a server before 3.9 cannot
+        // keep both watches. `child_tracking` supplies the omitted events.
+        WatchKind::Persistent => recursive,
+        WatchKind::PersistentRecursive => false,
     }
 }
 
@@ -93,13 +95,6 @@ pub(super) fn receives(watch: WatchKind, event: WatchedEventKind) -> bool {
         WatchedEventKind::Resync | WatchedEventKind::Unsupported => false,
     }
 }
-
-pub(in crate::session) type ListSet = Set<List>;
-pub(super) type KindSet = Set<WatchKind>;
-
-/// A set of enum variants, in one byte.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) struct Set<T>(u8, PhantomData<T>);
 
 pub(in crate::session) trait Member: Copy {
     fn bit(self) -> u8;

@@ -9,6 +9,11 @@
 //! the data of `/a`, the registry has three watches, but `/a` is on the server's data list only
 //! once. So the registry also records which lists each path is on.
 //!
+//! Before 3.9, a server stores these lists in only two tables, data and child. A persistent or
+//! recursive watch is in both. Each table keeps one watch per path, the last one set
+//! (ZOOKEEPER-4466). So where a persistent or recursive watch can supply a new watch's events, the
+//! session does not set the new one on the server. The existing watch *carries* it.
+//!
 //! * [`adding`] requests a watch, [`confirm`] handles the reply, and [`removal`] removes it.
 //! * [`fire`] finds the watches that get an event.
 //! * [`child_tracking`] supplies child events that a server before 3.9 would lose.
@@ -84,17 +89,17 @@ pub(super) struct Registry<W> {
     /// For each path, its watches and the server's lists that it is on.
     paths: Paths,
     recursive: RecursiveWatches,
-    /// Whether the server is known to keep both one-shot and persistent watches on one path (since
-    /// 3.9, and ClickHouse Keeper). On older servers, one replaces the other.
+    /// Whether the server is known to keep all kinds of watches on one path: ZooKeeper since 3.9,
+    /// and ClickHouse Keeper.
     server_keeps_all_modes: bool,
-    /// Whether the current server sends zxids in events (since 3.9).
+    /// Whether the server sends zxids in events: ZooKeeper since 3.9, but not ClickHouse Keeper.
     events_have_zxid: bool,
     /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
     /// since.
     persistent_unsupported: bool,
     /// Set if the last connection broke before all watches were restored on it. They may have
     /// missed the events after this zxid.
-    unrestored_since: Option<Zxid>,
+    oldest_unrestored_zxid: Option<Zxid>,
     /// The nodes whose child lists the session watches itself: see [`child_tracking`].
     child_trackers: BTreeMap<PathKey, ChildTracker>,
     /// Tells a path's current tracker from earlier ones.
@@ -123,7 +128,7 @@ impl<W> Registry<W> {
             server_keeps_all_modes: false,
             events_have_zxid: false,
             persistent_unsupported: false,
-            unrestored_since: None,
+            oldest_unrestored_zxid: None,
             child_trackers: BTreeMap::new(),
             last_tracker_generation: 0,
             trackers_to_check: Vec::new(),
@@ -141,7 +146,7 @@ impl<W: Clone> Registry<W> {
         self.recursive = RecursiveWatches::default();
         self.server_keeps_all_modes = false;
         self.events_have_zxid = false;
-        self.unrestored_since = None;
+        self.oldest_unrestored_zxid = None;
         self.clear_trackers();
     }
 
@@ -190,16 +195,22 @@ impl<W: Clone> Registry<W> {
         self.server_keeps_all_modes = true;
     }
 
+    /// Notes an event with a zxid, which shows that the server is 3.9 or later.
+    fn note_event_with_zxid(&mut self) {
+        self.server_keeps_all_modes = true;
+        self.events_have_zxid = true;
+    }
+
     /// Returns the last transaction for which no watch has missed an event. At most `last_zxid`.
     pub(super) fn events_complete_until(&self, last_zxid: Zxid) -> Zxid {
-        self.unrestored_since.map_or(last_zxid, |since| since.min(last_zxid))
+        self.oldest_unrestored_zxid.map_or(last_zxid, |since| since.min(last_zxid))
     }
 
     /// Records a disconnect, with which the server has forgotten all watches.
-    pub(super) fn link_lost(&mut self, unrestored_since: Option<Zxid>) {
+    pub(super) fn link_lost(&mut self, oldest_unrestored_zxid: Option<Zxid>) {
         self.server_keeps_all_modes = false;
         self.events_have_zxid = false;
-        self.unrestored_since = unrestored_since;
+        self.oldest_unrestored_zxid = oldest_unrestored_zxid;
         self.clear_trackers();
         let mut from = 0;
         while let Some((path, next)) = self.paths.next(from) {
@@ -209,6 +220,11 @@ impl<W: Clone> Registry<W> {
             self.forget_path_if_unused(path);
             from = next;
         }
+    }
+
+    /// Returns a cursor for `next_persistent`, or `None` if there is no confirmed persistent watch.
+    pub(super) fn persistent_cursor(&self) -> Option<usize> {
+        self.next_persistent(0).is_some().then_some(0)
     }
 
     /// Iterates over the confirmed persistent watches. `from` is a cursor that starts at 0. Returns
@@ -238,8 +254,8 @@ impl<W: Clone> Registry<W> {
         dropped
     }
 
-    /// Returns whether the server has a persistent watch on `path` that survives one-shot watches.
-    fn server_kept_persistent(&self, path: PathKey) -> bool {
+    /// Returns whether the server has a persistent watch on `path` that no other watch replaces.
+    fn server_notifies_persistent(&self, path: PathKey) -> bool {
         self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent)
     }
 

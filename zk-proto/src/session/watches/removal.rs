@@ -1,8 +1,12 @@
-//! Tells the server to remove a watch once no caller uses it. An overloaded server may *throttle*
-//! (refuse) that request, so the session retries it.
+//! Tells the server to remove a watch once no caller uses it.
 //!
 //! A server has a [`List`] of watched paths for each type of watch: data, child, persistent and
 //! recursive. A `removeWatches` request takes a path off one list, or off all of them.
+//!
+//! An overloaded server may *throttle* (refuse) that request. The removal then waits in
+//! [`ThrottledRemovals`]. After a back-off, its lists move to the path's `removal_throttled`, and
+//! the registry decides anew which of them are unused. It cannot just resend the request, because
+//! callers may watch the path again by then.
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -33,6 +37,16 @@ pub(in crate::session) struct Removal {
     lists: ListSet,
 }
 
+/// The throttled removals of a connection.
+#[derive(Debug)]
+pub(in crate::session) struct ThrottledRemovals {
+    /// When to retry the next path: one per `THROTTLE_BACKOFF`, to spare the busy server.
+    pub(in crate::session) due: Instant,
+    /// The watches to remove from each path. Has at most `Limits::watches` paths. Any further
+    /// unused watches stay on the server, at worst until the connection ends.
+    by_path: BTreeMap<Arc<str>, ListSet>,
+}
+
 impl<W: Clone> Registry<W> {
     /// Returns the next request that removes unused watches of the path, and forgets those watches.
     pub(super) fn release_unused(&mut self, path: PathKey) -> Option<Removal> {
@@ -50,7 +64,6 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
-        // `on_server` omits a watch whose removal was throttled, but the server may still have it.
         let mut unused = record.on_server.union(record.removal_throttled);
         unused.remove_all(used);
         if unused.is_empty() {
@@ -71,14 +84,14 @@ impl<W: Clone> Registry<W> {
         if self.server_keeps_all_modes || !all_lists.overlaps(PERSISTENT_LISTS) {
             return true;
         }
-        // Before 3.9, a server has no separate lists for the two persistent kinds. It stores a
-        // persistent watch as both a data and a child watch, and a recursive one as a data watch.
-        // So the only safe removal is that of a child watch beside a recursive one.
+        // Before 3.9, a server has only a data and a child table. A persistent watch needs its
+        // entry in both. A recursive watch needs only the data table. So the only safe removal is
+        // that of a child watch beside a recursive one.
         list == List::Child && !all_lists.contains(List::Persistent)
     }
 
     fn used_lists(&self, path: PathKey) -> ListSet {
-        // A child tracker is a child watch that the session has set for itself.
+        // A tracker is the session's own child watch, which supplies a persistent watch's events.
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
         for watch in self.distinct_watches(path) {
             used.insert(List::of(watch.kind));
@@ -89,19 +102,16 @@ impl<W: Clone> Registry<W> {
         used
     }
 
-    /// Returns the lists that must stay for a *carried* watch.
-    ///
-    /// On an old server, a second watch on a path can replace a persistent or recursive one
-    /// (ZOOKEEPER-4466). So the session does not set the second watch, and gives it the events of
-    /// the first, its *carrier*.
+    /// Returns the lists that must stay for a *carried* watch, which gets its events through a
+    /// persistent or recursive watch of the same path.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // A newer server has kept the persistent watch, so it needs no carrier after all.
-            WatchKind::Persistent if self.server_kept_persistent(watch.path) => ListSet::EMPTY,
+            WatchKind::Persistent if self.server_notifies_persistent(watch.path) => ListSet::EMPTY,
             WatchKind::Persistent => ListSet::of(List::Recursive),
-            // A recursive watch gets no child events. Data events reach both kinds.
+            // A recursive watch gets no child events.
             WatchKind::Child => ListSet::of(List::Persistent),
-            _ => PERSISTENT_LISTS,
+            // Data events reach both kinds. A recursive watch is never carried.
+            WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => PERSISTENT_LISTS,
         }
     }
 
@@ -119,19 +129,6 @@ impl<W: Clone> Registry<W> {
         // Each list may need a request of its own, so repeat until there is none left to send.
         core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
     }
-}
-
-/// The throttled removals of a connection.
-///
-/// Such a request cannot be resent unchanged: callers may watch the path again by then, and they
-/// would lose their watch. So the registry decides anew what no caller uses.
-#[derive(Debug)]
-pub(in crate::session) struct ThrottledRemovals {
-    /// When to retry the next path: one per `THROTTLE_BACKOFF`, to spare the busy server.
-    pub(in crate::session) due: Instant,
-    /// The watches to remove from each path. Has at most `Limits::watches` paths. Any further
-    /// unused watches stay on the server, at worst until the connection ends.
-    by_path: BTreeMap<Arc<str>, ListSet>,
 }
 
 impl<T, W: Clone> Session<T, W> {

@@ -15,10 +15,9 @@
 //! ```
 
 use alloc::vec::Vec;
-use core::{cmp::Reverse, iter::successors};
+use core::{cmp::Reverse, iter::successors, slice};
 
 use super::{Stage, Watch};
-use crate::request::WatchKind;
 
 /// Identifies a watched path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +62,28 @@ impl Chain {
 
     pub(super) fn is_empty(self) -> bool {
         self.0 == NO_SLOT
+    }
+}
+
+/// A list of slot indices that allocates only for a second one. Most events have one receiver.
+enum Receivers {
+    None,
+    One(u32),
+    Many(Vec<u32>),
+}
+
+impl Receivers {
+    #[inline]
+    fn push(&mut self, index: u32) {
+        match self {
+            Self::None => *self = Self::One(index),
+            Self::One(first) => {
+                let mut all = Vec::with_capacity(4);
+                all.extend([*first, index]);
+                *self = Self::Many(all);
+            }
+            Self::Many(all) => all.push(index),
+        }
     }
 }
 
@@ -121,27 +142,24 @@ impl<W> Slots<W> {
         receives: impl Fn(&Watch<W>) -> bool,
         mut notify: impl FnMut(&Watch<W>),
     ) {
-        // Most events have one receiver, which needs no allocation. `last` holds the latest one
-        // found, and moves to `several` when another follows.
-        let mut last = None;
-        let mut several = Vec::new();
+        let mut receivers = Receivers::None;
         let groups = self.heads(*chain).filter(|(_, head)| head.stage == Stage::Confirmed && receives(head));
         for (head, _) in groups {
             for index in successors(Some(head), |index| to_option(self.at(*index).next)) {
-                several.extend(last);
-                last = Some(index);
+                receivers.push(index);
             }
         }
-        let receivers = if several.is_empty() {
-            last.as_slice()
-        } else {
-            several.extend(last);
-            let age = |index| self.last_generation.wrapping_sub(self.at(index).generation);
-            // This is cheap: replies come in order, so each group is already a sorted run.
-            several.sort_by_key(|index| Reverse(age(*index)));
-            several.as_slice()
+        let oldest_first = match &mut receivers {
+            Receivers::None => return,
+            Receivers::One(index) => slice::from_ref(index),
+            Receivers::Many(all) => {
+                let age = |index| self.last_generation.wrapping_sub(self.at(index).generation);
+                // This is cheap: replies come in order, so each group is sorted, newest first.
+                all.sort_by_key(|index| Reverse(age(*index)));
+                all.as_slice()
+            }
         };
-        for &index in receivers {
+        for &index in oldest_first {
             let watch = self.at(index);
             notify(watch);
             if !watch.kind.is_persistent() {
@@ -155,12 +173,10 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Sets the `carried` flag of a path's confirmed watches, unless `is_carried` returns `None`. A
-    /// watch is *carried* if it gets its events through a persistent watch on the same path.
-    pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
-        let is_outdated = |head: &Watch<W>| {
-            head.stage == Stage::Confirmed && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)
-        };
+    /// Sets [`Watch::carried`] for each confirmed watch of a path. The others keep their flag,
+    /// because their requests are already encoded.
+    pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(&Watch<W>) -> bool) {
+        let is_outdated = |head: &Watch<W>| head.stage == Stage::Confirmed && head.carried != is_carried(head);
         // Each change moves a head to another group, and makes its successor the head.
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
@@ -213,8 +229,10 @@ impl<W> Slots<W> {
             return &mut chain.0;
         }
         let group = self.at(index).group();
-        match self.heads(*chain).take_while(|(_, head)| head.group() != group).last() {
-            Some((before, _)) => &mut self.at_mut(before).prev_or_next_group,
+        let previous_group = self.heads(*chain).take_while(|(_, head)| head.group() != group).last();
+        match previous_group {
+            Some((previous_head, _)) => &mut self.at_mut(previous_head).prev_or_next_group,
+            // The watch belongs to the first group.
             None => &mut chain.0,
         }
     }
@@ -245,6 +263,7 @@ impl<W> Slots<W> {
             self.at_mut(prev_or_next_group).next = next;
         }
         if next != NO_SLOT {
+            // The next watch inherits the link: to the predecessor or, as head, to the next group.
             self.at_mut(next).prev_or_next_group = prev_or_next_group;
         }
     }
@@ -273,7 +292,7 @@ pub(super) mod tests {
     use core::cell::Cell;
 
     use super::*;
-    use crate::{Chroot, hash::HashKey, session::watches::paths::Paths};
+    use crate::{Chroot, hash::HashKey, request::WatchKind, session::watches::paths::Paths};
 
     // Counts the calls of `Slots::at`, for tests that measure the cost of an operation.
     std::thread_local!(pub(crate) static VISITS: Cell<usize> = const { Cell::new(0) });

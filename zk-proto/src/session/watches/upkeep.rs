@@ -1,12 +1,13 @@
-//! Passes watch events and replies to the [`Registry`], the session's own list of watches, and
-//! sends the requests that keep the server's watches in line with that list.
+//! Passes watch events and replies to the [`Registry`] (`self.watches`, allocated on first use),
+//! and sends the requests that keep the server's watches in line with it:
 //!
-//! For example, a caller drops its watch on `/a` while the `getData` is in flight. The server still
-//! sets the watch, so after the reply the session sends `removeWatches`.
-//!
-//! The server can also lack a watch. Before 3.9, a new recursive watch on `/a` replaces a child
-//! watch on `/a`; see [`confirm`](super::confirm). The session then sets the child watch again, by
-//! a `setWatches` with a zxid. The server reports a change since that zxid at once.
+//! * `removeWatches` for an *unused* watch, such as one that its caller has dropped while the
+//!   `getData` was in flight.
+//! * `setWatches` for a *missing* watch, such as one that another has [replaced](super::confirm).
+//!   If the node has changed since the request's zxid, the server sends a *catch-up* event at once.
+//! * `exists` and `setWatches` for a [child tracker](super::child_tracking), a one-shot child watch
+//!   that supplies a persistent watch's child events before 3.9. Each time that it fires, an
+//!   `exists` checks for further changes, and a `setWatches` sets it again.
 
 use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
@@ -38,10 +39,9 @@ impl<T, W: Clone> Session<T, W> {
         };
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // An event normally uses up the server's one-shot watch, and the registry records that. But
-        // `setWatches` reports a past change with a *catch-up* event, which leaves existing watches
-        // in place. That event has no zxid, and precedes the reply. The `setWatches` after a
-        // reconnect can be ignored here, because a new connection has no existing watches.
+        // A catch-up event has no zxid, and precedes the reply to its `setWatches`. Unlike other
+        // events, it does not use up a one-shot watch that the server already has on the path. So
+        // `fire` must keep that watch on record.
         let may_be_catch_up =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -71,7 +71,6 @@ impl<T, W: Clone> Session<T, W> {
             (_, ErrorCode::Ok) => self.watches.kind(watch),
             _ => None,
         };
-        // `unused` is a watch that the server has but no caller needs. `missing` is the reverse.
         let FollowUp { unused, missing } = match kind {
             Some(kind) => self.watches.get_or_create().confirm(watch, kind, self.last_zxid),
             None => FollowUp { unused: self.watches.get_or_create().cancel(watch), missing: None },
@@ -80,7 +79,7 @@ impl<T, W: Clone> Session<T, W> {
         if let Some((path, kind)) = missing {
             // The server reports only changes after the given zxid. The node may have changed
             // before this reply, while the watch was missing, so start from `zxid_before`.
-            self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
+            self.submit_internal(OpCode::SetWatches, Internal::SetMissingWatch { since: zxid_before }, |out| {
                 encode_single_watch(&path, kind, zxid_before, out);
             });
         }
@@ -88,10 +87,6 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Queues an `exists` for each child tracker that needs one, unless the session is closing.
-    ///
-    /// Before 3.9, a recursive watch replaces a persistent one, whose child events then stop. A
-    /// [child tracker](super::child_tracking) supplies them with a one-shot child watch. The
-    /// `cversion` from the `exists` shows whether children changed while that watch was not set.
     #[inline]
     pub(in crate::session) fn check_child_trackers(&mut self) {
         if !self.watches.trackers_to_check.is_empty() {
@@ -165,8 +160,9 @@ impl<T, W: Clone> Session<T, W> {
 
 impl<T> Ready<T> {
     /// Returns whether the next reply is for a `setWatches` that adds one watch to existing ones.
+    /// The replay after a reconnect does not count, because a new connection has no watches.
     fn awaits_single_watch_reply(&self) -> bool {
         let owner = self.in_flight.front().map(|entry| &entry.owner);
-        matches!(owner, Some(Owner::Session(Internal::SetWatch { .. } | Internal::SetTrackerWatch(_))))
+        matches!(owner, Some(Owner::Session(Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_))))
     }
 }

@@ -5,17 +5,20 @@ use crate::{Chroot, request::WatchKind, wire::Text};
 
 #[derive(Debug)]
 pub(super) struct Watch<W> {
-    /// `Slots` identifies a watch by `generation`, and links it into its [group](Self::group) with
-    /// `next` and `prev_or_next_group`. No other code uses these three fields.
+    // Only `Slots` uses the first three fields.
     pub(super) generation: u32,
-    pub(super) path: PathKey,
+    /// The next watch of the same [group](Self::group).
     pub(super) next: u32,
+    /// The previous watch of the group. In the first watch of a group: the next group.
     pub(super) prev_or_next_group: u32,
+
+    pub(super) path: PathKey,
     /// The length of the chroot, which the caller does not see.
     pub(super) root_len: u32,
     pub(super) kind: WatchKind,
     /// Whether this watch gets its events through a persistent or recursive watch of the same path,
-    /// its *carrier*. Before 3.9, a server-side watch of its own would replace that one.
+    /// its *carrier*. Before 3.9, a server-side watch of its own would replace the carrier. So
+    /// a carried read is sent without its watch flag.
     pub(super) carried: bool,
     pub(super) stage: Stage,
     pub(super) handle: W,
@@ -65,18 +68,15 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this one-shot watch would get no event without a carrier.
-    ///
-    /// That is so while its read, which has no watch flag, is unanswered. After the reply, the
-    /// session can set the watch with `setWatches` instead.
+    /// Returns whether this is a carried one-shot watch whose read is unanswered. Only after the
+    /// reply can the session do without the carrier, by setting the watch with `setWatches`.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
     /// Returns the kind of watch that the unanswered request sets. After the reply, returns `kind`.
     ///
-    /// The two differ if a persistent watch is added to a path with a recursive one. Before 3.9, it
-    /// would replace that watch (ZOOKEEPER-4466), so it is requested as recursive too.
+    /// A carried persistent watch is requested as recursive, so as not to replace its carrier.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

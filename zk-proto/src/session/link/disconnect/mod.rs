@@ -86,7 +86,7 @@ impl<T, W: Clone> Session<T, W> {
     /// purpose with requests still queued, or if it may have ephemeral nodes or unanswered writes.
     fn is_done_closing(&self, left_on_purpose: bool) -> bool {
         let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
-        self.closing.is_some() && !has_more_to_send && !self.reconnects_to_close()
+        self.closing.is_some() && !has_more_to_send && !self.has_ephemerals_or_writes_at_stake()
     }
 
     /// Returns the delay before the next dial. Also records whether all servers have now failed,
@@ -169,9 +169,9 @@ impl<T, W: Clone> Session<T, W> {
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
         // Suppose that a `setWatches` asked for the changes since zxid 5, and has not succeeded.
         // The next link must ask since 5 again, even if `last_zxid` is now 9, or events are lost.
-        let unrestored_since = self.unrestored_since(&ready);
+        let oldest_unrestored_zxid = self.oldest_unrestored_zxid(&ready);
         if let Some(registry) = self.watches.existing() {
-            registry.link_lost(unrestored_since);
+            registry.link_lost(oldest_unrestored_zxid);
         }
         // Stop any status probe, and the `Resync` events that tell persistent watches of a gap. The
         // next link starts those anew.

@@ -49,7 +49,7 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) gate: Gate,
     /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
     /// others.
-    pub(crate) auths: VecDeque<usize>,
+    pub(crate) auths_in_flight: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
     /// Whether nothing more is sent until all that is in flight has been answered. Set when the
@@ -72,7 +72,7 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) has_replied: bool,
     /// Whether the session read nothing because the event queue was full. Then the server's silence
     /// proves nothing.
-    pub(crate) backpressured: bool,
+    pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
     /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
@@ -113,13 +113,13 @@ impl<T> Ready<T> {
             since: now,
             in_flight: VecDeque::new(),
             window: Window::new(outcome.sent, now),
-            auths: VecDeque::new(),
+            auths_in_flight: VecDeque::new(),
             replay: Some(Box::new(Replay::of_all())),
             throttled_replay: None,
             throttled_removals: None,
             replay_zxid,
             leaving: false,
-            backpressured: false,
+            was_backpressured: false,
             unparsed_len: 0,
             frame_parts: 0,
             skipping: None,
@@ -177,6 +177,6 @@ impl<T> Ready<T> {
     }
 
     pub(crate) fn has_unanswered(&self) -> bool {
-        !self.in_flight.is_empty() || !self.auths.is_empty()
+        !self.in_flight.is_empty() || !self.auths_in_flight.is_empty()
     }
 }

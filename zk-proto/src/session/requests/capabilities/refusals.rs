@@ -134,7 +134,7 @@ impl<T, W: Clone> Session<T, W> {
 fn restores_watches<T>(entry: &Entry<T>) -> bool {
     matches!(
         entry.owner,
-        Owner::Session(Internal::SetWatches { .. } | Internal::SetWatch { .. } | Internal::SetTrackerWatch(_))
+        Owner::Session(Internal::SetWatches { .. } | Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_))
     )
 }
 

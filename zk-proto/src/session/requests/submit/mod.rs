@@ -240,7 +240,7 @@ impl<T, W: Clone> Session<T, W> {
         let xid = match internal {
             Internal::Auth(_) => xid::AUTH,
             // Both are `setWatches` requests, which have a reserved xid.
-            Internal::SetWatch { .. } | Internal::SetTrackerWatch(_) => xid::SET_WATCHES,
+            Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_) => xid::SET_WATCHES,
             _ => self.take_xid(),
         };
         let id = self.take_request_id();
@@ -249,7 +249,7 @@ impl<T, W: Clone> Session<T, W> {
         // Keep the frames of these requests, which are retried if the server throttles them.
         let resend = matches!(
             internal,
-            Internal::SetWatch { .. } | Internal::SetTrackerWatch(_) | Internal::RemoveWatches { .. }
+            Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_) | Internal::RemoveWatches { .. }
         );
         let has_timeout = false;
         self.send_queue.push(draft, id, Owner::Session(internal), resend, has_timeout);

@@ -76,7 +76,7 @@ fn encode_frame(since: Zxid, lists: &[PathList]) -> ReplayFrame {
         body.put_slice(&list.encoded);
     }
     let head = frames::head(xid::SET_WATCHES, op, body.len());
-    ReplayFrame { op, internal: Internal::SetWatches { persistent }, frame: Box::new([head, body.freeze()]) }
+    ReplayFrame { op, purpose: Internal::SetWatches { persistent }, frame: Box::new([head, body.freeze()]) }
 }
 
 /// Writes a [`OpCode::SetWatches`] record that sets one watch again.

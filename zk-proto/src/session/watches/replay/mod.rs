@@ -5,10 +5,10 @@
 //! events were delivered. If a node has changed after that, the server fires its one-shot watches
 //! at once, but not its persistent ones.
 //!
-//! Suppose that `/a` has a one-shot watch and a persistent watch. The one-shot watch goes first, to
-//! learn of a missed change. The persistent watch goes last, because a server before 3.9 keeps only
-//! the last watch mode set on a path. The session then passes the events of `/a` to both watches. A
-//! path is *shared* if it has a persistent or recursive watch and a watch of another kind.
+//! A path is *shared* if it has a persistent or recursive watch and a watch of another kind. There
+//! the order matters, because a server before 3.9 keeps only the last one set. So the one-shot
+//! watch goes first, to learn of a missed change. The persistent watch then replaces it, and the
+//! session passes its events to both.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
 //! * [`retry`] handles a frame that a busy server has throttled (refused), or not answered.
@@ -32,9 +32,8 @@ use scan::ReplayCursor;
 pub(in crate::session) struct ReplayFrame {
     /// `SetWatches2` if there are persistent watches, otherwise `SetWatches`.
     pub(in crate::session) op: OpCode,
-    /// The purpose: `Internal::SetWatches` for the replay. Other values mark a throttled request
-    /// that sets a single watch, such as one that a recursive watch had replaced.
-    pub(in crate::session) internal: Internal,
+    /// `Internal::SetWatches` for the replay. Any other value means a request for one watch.
+    pub(in crate::session) purpose: Internal,
     /// The encoded bytes, in chunks.
     pub(in crate::session) frame: Box<[Bytes]>,
 }
@@ -57,11 +56,9 @@ impl Replay {
 
     /// Queues throttled frames for a resend.
     ///
-    /// They reach the server after later frames, which can do harm on a shared path `/a`:
-    ///
-    /// * If the one-shot watch arrives late, it replaces the persistent watch.
-    /// * If the persistent watch arrives late, a `getData /a` may come before it. That read omits
-    ///   its watch flag and relies on the persistent watch's events, so it can miss a change.
+    /// They reach the server after later frames. On a shared path, a late one-shot watch replaces
+    /// the persistent watch. A late persistent watch misses changes, and so do the one-shot watches
+    /// that rely on its events.
     ///
     /// So the shared paths are replayed once more. That corrects the order, and fires the one-shot
     /// watches for missed changes.
@@ -73,8 +70,8 @@ impl Replay {
         self.to_resend.append(&mut throttled.frames);
     }
 
-    /// Returns whether this began as the full replay after a reconnect, even if it is now finished.
-    pub(in crate::session) fn covers_all_watches(&self) -> bool {
+    /// Returns whether this began with a reconnect, rather than with a resend of throttled frames.
+    pub(in crate::session) fn follows_reconnect(&self) -> bool {
         self.all_paths.is_some()
     }
 
@@ -110,6 +107,6 @@ pub(in crate::session) struct Throttled {
 impl Throttled {
     /// Returns whether the replay itself was throttled, and not just requests for single watches.
     pub(in crate::session) fn has_replay_frame(&self) -> bool {
-        self.frames.iter().any(|frame| matches!(frame.internal, Internal::SetWatches { .. }))
+        self.frames.iter().any(|frame| matches!(frame.purpose, Internal::SetWatches { .. }))
     }
 }

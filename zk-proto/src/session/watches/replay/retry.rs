@@ -41,14 +41,11 @@ impl<T, W: Clone> Session<T, W> {
         let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
         let was_replay_already_throttled = throttled.has_replay_frame();
         if is_part_of_replay && !was_replay_already_throttled {
-            // Only the replay sets persistent watches. Give each of them a `Resync` event, once per
-            // back-off. `self.resync` is the index of the next watch to get one.
-            let first_index = 0;
-            let has_persistent_watch = self.watches.next_persistent(first_index).is_some();
-            self.resync = has_persistent_watch.then_some(first_index);
+            // Only the replay sets persistent watches. Each gets a `Resync`, once per back-off.
+            self.resync = self.watches.persistent_cursor();
         }
         throttled.until = until;
-        throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.owned_chunks().into() });
+        throttled.frames.push_back(ReplayFrame { op: entry.op, purpose: internal, frame: entry.owned_chunks().into() });
         // Send only pings until the back-off is over and all requests in flight are answered. Those
         // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
@@ -69,7 +66,7 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// The next replay must start there. If a frame since zxid 5 was throttled and another reply
     /// raised `last_zxid` to 9, a replay since 9 would miss the changes 6 to 9.
-    pub(in crate::session) fn unrestored_since(&self, ready: &Ready<T>) -> Option<Zxid> {
+    pub(in crate::session) fn oldest_unrestored_zxid(&self, ready: &Ready<T>) -> Option<Zxid> {
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => ready.zxid_if_set_watches(internal),
             Owner::Caller { .. } | Owner::Detached { .. } => None,
@@ -77,7 +74,7 @@ impl<T, W: Clone> Session<T, W> {
 
         let backing_off = ready.throttled_replay.iter().flat_map(|throttled| &throttled.frames);
         let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
-        let throttled = backing_off.chain(to_resend).filter_map(|frame| ready.zxid_if_set_watches(frame.internal));
+        let throttled = backing_off.chain(to_resend).filter_map(|frame| ready.zxid_if_set_watches(frame.purpose));
 
         // Frames that have yet to be built from the session's watch registry.
         let has_more_to_replay = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
@@ -91,7 +88,7 @@ impl<T> Ready<T> {
     fn zxid_if_set_watches(&self, request: Internal) -> Option<Zxid> {
         match request {
             Internal::SetWatches { .. } => Some(self.replay_zxid),
-            Internal::SetWatch { since } => Some(since),
+            Internal::SetMissingWatch { since } => Some(since),
             // The session also uses `setWatches` for child watches of its own (see
             // `child_tracking`). Those end with the connection, and are not replayed.
             _ => None,

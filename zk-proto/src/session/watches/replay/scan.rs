@@ -2,11 +2,12 @@
 //!
 //! Usually one round over the watched paths is enough. But suppose that `/a` has a child watch and
 //! a recursive watch. Both are needed, because the recursive watch omits children that the session
-//! may not read. A server sets the recursive watches of a frame last. Before 3.9, that replaces the
-//! child watch on `/a` (ZOOKEEPER-4466).
+//! may not read.
 //!
-//! So the child watch is postponed to a second round. The recursive watch survives that, because it
-//! gets its events from the server's separate table of data watches.
+//! Before 3.9, a server has two watch tables, data and child, with one watch per path in each
+//! (ZOOKEEPER-4466). It sets the recursive watches of a frame last and in both tables, which would
+//! replace the child watch. So the child watch is postponed to a second round. The recursive watch
+//! survives that, because it needs only its entry in the data table.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -79,14 +80,13 @@ impl<W: Clone> Registry<W> {
                 // The cursor's slot is free, so `kinds_done` does not apply to this path.
                 cursor.move_to(index);
             }
-            let kinds = self.choose_kinds(path, cursor);
+            let kinds = self.prepare_path(path, cursor);
             for kind in WatchKind::ALL.into_iter().skip(cursor.kinds_done).filter(|kind| kinds.contains(*kind)) {
                 if !frame.try_add(kind, self.paths.text(path)) {
                     // A kind's discriminant is its index in `ALL`.
                     cursor.kinds_done = kind as usize;
                     return frame.finish(since);
                 }
-                // Record in which of the server's watch lists the path now is.
                 self.paths.get_mut(path).on_server.insert(List::of(kind));
             }
             cursor.move_to(next_index);
@@ -99,20 +99,23 @@ impl<W: Clone> Registry<W> {
         frame.finish(since)
     }
 
-    /// Returns the kinds to send now. Schedules a second round if it postpones a child watch.
-    fn choose_kinds(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
+    /// Returns the kinds to send now, and updates the `carried` flags of the path's watches.
+    /// Schedules a second round if it postpones a child watch.
+    fn prepare_path(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
         if cursor.only_shared_paths && !self.is_shared(path) {
             return KindSet::EMPTY;
         }
-        let mut kinds = self.plan_watches(path);
+        let mut kinds = self.needed_kinds(path);
+        // A *carried* watch gets its events through a persistent or recursive one, its *carrier*.
+        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(kinds, watch.kind));
+
         let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
         if cursor.round == Round::Second {
-            // With a recursive watch, always send the child watch: even if it was set before, it
-            // may have been replaced. If the caller has dropped the recursive watch since the first
-            // round, only `on_server` shows that the child watch was postponed.
-            let is_child_watch_missing = !self.paths.get(path).on_server.contains(List::Child);
-            let was_skipped = kinds.contains(WatchKind::Child) && (has_recursive || is_child_watch_missing);
-            return if was_skipped { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
+            // A postponed child watch is still unset, even if the recursive watch is gone by now.
+            let is_unset = !self.paths.get(path).on_server.contains(List::Child);
+            let may_be_replaced = has_recursive;
+            let needs_child_watch = kinds.contains(WatchKind::Child) && (is_unset || may_be_replaced);
+            return if needs_child_watch { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
         }
         if has_recursive && kinds.contains(WatchKind::Child) {
             cursor.round = Round::FirstOfTwo;
@@ -128,9 +131,8 @@ impl<W: Clone> Registry<W> {
         lists.overlaps(PERSISTENT_LISTS) && lists.len() > 1
     }
 
-    /// Returns the kinds of watches that a path needs on the server. Also records which watches are
-    /// now *carried*: they get their events through a persistent watch of the same path.
-    fn plan_watches(&mut self, path: PathKey) -> KindSet {
+    /// Returns the kinds of watches that a path needs on the server.
+    fn needed_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         let mut needs_carrier = false;
         for watch in self.distinct_watches(path) {
@@ -140,16 +142,12 @@ impl<W: Clone> Registry<W> {
             }
             needs_carrier |= watch.needs_carrier();
         }
-        // A read on a path with a persistent watch omits its watch flag, so as not to replace that
-        // watch. If the persistent watch was dropped while the read was queued, set one anyway, or
-        // the read would get no event.
-        let has_persistent_or_recursive = can_carry(kinds, WatchKind::Data);
-        if needs_carrier && !has_persistent_or_recursive && !self.persistent_unsupported {
+        // A queued read has no watch flag if it relies on a carrier. If that was dropped since, set
+        // one anyway, or the read would get no event.
+        let has_carrier = kinds.contains(WatchKind::Persistent) || kinds.contains(WatchKind::PersistentRecursive);
+        if needs_carrier && !has_carrier && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);
         }
-        // Always `Some`, so that `set_carried` updates the watches of every kind.
-        let is_carried = |kind| Some(can_carry(kinds, kind));
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, is_carried);
         kinds
     }
 }
