@@ -5,7 +5,17 @@
 
 use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
 
-/// The ratio between the numbers of calls in the two bursts of a pair.
+/// How the cost of a burst grows, ordered from best to worst. If a recipe's method is not `Linear`,
+/// its API docs must state a bound for concurrent calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Growth {
+    Linear,
+    /// The traffic is linear, but each call holds an ephemeral node.
+    NodePerCall,
+    Superlinear,
+}
+
+/// A row is measured with a *pair* of bursts. The larger has this many times as many calls.
 const FACTOR: usize = 10;
 
 /// The servers' default `jute.maxbuffer`. The transaction that ends a session lists the paths of
@@ -31,18 +41,9 @@ const TINY: Size = Size { calls: 60, ..SMALL };
 /// such as extra requests to delete temporary nodes early.
 const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
 /// For `NodePerCall` rows with `--large`. `LARGE` would take minutes, because the client scans its
-/// send queue for each new guard. The byte limit is scaled down with the calls.
+/// send queue for each guard (of a lock, say) that a call creates. The byte limit is scaled down
+/// with the calls.
 const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
-
-/// How the cost of a burst grows, ordered from best to worst. If a recipe's method is not `Linear`,
-/// its API docs must state a bound for concurrent calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Growth {
-    Linear,
-    /// The traffic is linear, but each call holds an ephemeral node.
-    NodePerCall,
-    Superlinear,
-}
 
 pub(crate) struct Row {
     pub(crate) name: String,

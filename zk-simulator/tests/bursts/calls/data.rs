@@ -9,10 +9,10 @@
 //! * `Linear`: the calls do not conflict, or the losers give up, as in `compare_and_set`.
 //! * `NodePerCall`: the traffic is linear, but each call holds an ephemeral node.
 //!
-//! A burst's closure gets the result of the `setup` before it, and a string that is unique per
+//! A burst's closure gets the result of the `recipe` before it, and a string that is unique per
 //! call. The labels of both name the row, such as `data::update` or `AtomicNumber::add`.
 //!
-//! A `target` holds the client under test and a path. The setup `create_node_with_child` creates
+//! A `target` holds the client under test and a path. The function `create_node_with_child` creates
 //! the node at that path with one child, and passes the `target` on.
 
 use std::num::NonZeroU32;
@@ -31,7 +31,7 @@ pub(super) fn add(table: &mut Table) {
 
 fn updates(table: &mut Table) {
     table
-        .setup("data", create_node_with_child)
+        .recipe("data", create_node_with_child)
         .burst("update", &[Shared(Superlinear), Separate(Linear)], async |target, text| {
             update(&target.client, &target.path, |_| Change::set(text.clone())).await
         })
@@ -46,7 +46,7 @@ fn updates(table: &mut Table) {
             transact_owned(&target.client, RetryPolicy::default(), compute).await
         });
     table
-        .setup("Update(exact)", async |target| {
+        .recipe("Update(exact)", async |target| {
             Ok(Update::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
         })
         .burst("run", &[Shared(Superlinear), Separate(Linear)], async |update, text| {
@@ -64,7 +64,7 @@ async fn rewrite(nodes: &mut Transaction, path: &str) -> Result<(), client::Erro
 
 fn numbers(table: &mut Table) {
     table
-        .setup("AtomicNumber", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?))
+        .recipe("AtomicNumber", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?))
         .burst("get", &[Shared(Linear)], async |number, _| number.get().await)
         // The client merges concurrent additions into one write, so they do not conflict.
         .burst("add", &[Shared(Linear)], async |number, _| number.add(1).await)
@@ -73,11 +73,11 @@ fn numbers(table: &mut Table) {
         .burst("update", &[Shared(Superlinear)], async |number, _| number.update(|old| Some(old + 1)).await)
         .burst("compare_and_set", &[Shared(Linear)], async |number, _| number.compare_and_set(0, 1).await);
     table
-        .setup("AtomicNumber(exact)", async |target| {
+        .recipe("AtomicNumber(exact)", async |target| {
             Ok(AtomicNumber::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
         })
         .burst("add", &[Shared(Linear), Separate(Linear)], async |number, _| number.add(1).await);
-    table.setup("IdAllocator", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?)).burst(
+    table.recipe("IdAllocator", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?)).burst(
         "take",
         &[Shared(Linear)],
         // With blocks of one id, every call has to add to the number.
@@ -87,7 +87,7 @@ fn numbers(table: &mut Table) {
 
 fn values(table: &mut Table) {
     table
-        .setup("SharedValue", async |target| {
+        .recipe("SharedValue", async |target| {
             let value = SharedValue::new(&target.client, &target.path, Utf8)?;
             Ok((value.ready().await?, value))
         })
@@ -102,7 +102,7 @@ fn values(table: &mut Table) {
             value.try_update(|_| Fallible::Ok(Some(text.clone()))).await
         });
     table
-        .setup("SharedMap", async |target| {
+        .recipe("SharedMap", async |target| {
             let map = SharedMap::new(&target.client, &target.path, Utf8)?;
             Ok((map.ready().await?, map))
         })
@@ -133,7 +133,7 @@ fn settings(value: &str) -> Settings {
 /// after a conflict. The `_after` variants give up once another call has set the pointer.
 fn releases(table: &mut Table) {
     table
-        .setup("ConfigReleases", async |target| {
+        .recipe("ConfigReleases", async |target| {
             let releases = ConfigReleases::new(&target.client, &target.path, RawSettings)?;
             let older = releases.publish(&settings("older")).await?.applied().ok_or("not published")?;
             _ = releases.publish(&settings("newer")).await?;
@@ -162,7 +162,7 @@ fn nodes(table: &mut Table) {
         format!("{}/{name}", target.path)
     }
     table
-        .setup("data", create_node_with_child)
+        .recipe("data", create_node_with_child)
         .burst("ensure_path", &[Shared(Linear)], async |target, name| {
             ensure_path(&target.client, &child_path(target, &name), None).await
         })
@@ -170,7 +170,7 @@ fn nodes(table: &mut Table) {
             delete_recursive(&target.client, &target.path).await
         });
     table
-        .setup("Call", create_node_with_child)
+        .recipe("Call", create_node_with_child)
         .burst("parents", &[Shared(Linear)], async |target, name| {
             target.client.create(&child_path(target, &format!("new/{name}")), b"").parents().await
         })
@@ -183,16 +183,16 @@ fn nodes(table: &mut Table) {
             target.client.set_data(&path, b"new").version(0).idempotent().await?;
             target.client.delete(&path).idempotent().await
         });
-    table.setup("TreeWalk", create_node_with_child).burst("next", &[Shared(Linear)], async |target, _| {
+    table.recipe("TreeWalk", create_node_with_child).burst("next", &[Shared(Linear)], async |target, _| {
         let mut walk = TreeWalk::new(&target.client, &target.path)?;
         while walk.next().await.transpose()?.is_some() {}
         Fallible::Ok(())
     });
-    table.setup("BulkWrites", create_node_with_child).burst("next", &[Shared(Linear)], async |target, name| {
+    table.recipe("BulkWrites", create_node_with_child).burst("next", &[Shared(Linear)], async |target, name| {
         let mut writes = BulkWrites::new(&target.client, [Op::create(child_path(target, &name), b"")]);
         Fallible::Ok(writes.next().await.ok_or("no result")?.result?)
     });
-    table.setup("WriteBatcher", async |target| Ok(WriteBatcher::new(&target.client))).burst(
+    table.recipe("WriteBatcher", async |target| Ok(WriteBatcher::new(&target.client))).burst(
         "write",
         &[Shared(Linear)],
         async |batcher, name| batcher.write(Op::create(format!("/{name}"), b"")).await,

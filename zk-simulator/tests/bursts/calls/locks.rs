@@ -1,7 +1,7 @@
 //! The burst table's rows for locks, semaphores, leases and barriers.
 //!
 //! Each `burst` starts one call many times at once, on one client. Its closure gets the result of
-//! the `setup` before it, and a string that is unique per call. Guards are dropped at once.
+//! the `recipe` before it, and a string that is unique per call. Guards are dropped at once.
 //!
 //! A row states how the traffic (requests and bytes) grows with the number of calls, if they use
 //! one `Shared` path or `Separate` ones. It fails if the measured growth differs, even for the
@@ -47,19 +47,19 @@ struct HeldLock {
 
 fn locks(table: &mut Table) {
     table
-        .setup("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
+        .recipe("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
         .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
             lock.acquire().await?.release().await
         })
         .burst("acquire_timeout", &[Shared(Superlinear)], async |lock, _| lock.acquire_timeout(HOUR).await)
         .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| lock.try_acquire().await);
     table
-        .setup("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
+        .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
         .burst("acquire", &[Shared(Superlinear)], async |lock, _| lock.acquire().await)
         .burst("try_acquire", &[Shared(Linear)], async |lock, _| lock.try_acquire().await);
     // These calls add no contender, so the queue has one node however many of them run.
     table
-        .setup("Lock(held)", async |target| {
+        .recipe("Lock(held)", async |target| {
             let lock = Lock::new(&target.client, &target.path)?;
             Ok(HeldLock { guard: lock.acquire().await?, lock, target })
         })
@@ -70,7 +70,7 @@ fn locks(table: &mut Table) {
         })
         .burst("revoke", &[Shared(Linear)], async |held, _| revoke(&held.target.client, held.guard.path()).await);
     table
-        .setup("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
+        .recipe("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
         .burst("read", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| lock.read().await)
         .burst("read_timeout", &[Shared(Superlinear)], async |lock, _| lock.read_timeout(HOUR).await)
         // Unlike other tries, all of these can succeed together, so each joins the queue.
@@ -83,7 +83,7 @@ fn locks(table: &mut Table) {
         .burst("try_write", &[Shared(Linear)], async |lock, _| lock.try_write().await)
         .burst("contenders", &[Shared(Linear)], async |lock, _| lock.contenders().await);
     table
-        .setup("MultiLock", async |target| {
+        .recipe("MultiLock", async |target| {
             Ok(MultiLock::new(&target.client, [format!("{}-b", target.path), target.path])?)
         })
         .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |locks, _| {
@@ -99,7 +99,7 @@ fn semaphore(
     open: impl AsyncFn(Target) -> Fallible<Semaphore> + Copy + Send + Sync + 'static,
 ) {
     table
-        .setup(name, open)
+        .recipe(name, open)
         .burst("acquire+release", &[Shared(Superlinear)], async |pool, _| {
             Fallible::Ok(pool.acquire().await?.release().await?)
         })
@@ -115,19 +115,19 @@ fn semaphore(
 /// `try_obtain` and `give_up`, so they grow as `Lock::acquire` does.
 fn time_leases(table: &mut Table) {
     table
-        .setup("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
+        .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
         .burst("try_obtain", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
             lease.try_obtain(HOUR).await
         });
     table
-        .setup("TimeLease(held)", async |target| {
+        .recipe("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
             _ = lease.try_obtain(HOUR).await?;
             Ok(lease)
         })
         .burst("give_up", &[Shared(Superlinear)], async |lease, _| lease.give_up().await);
     table
-        .setup("MultiTimeLease", async |target| {
+        .recipe("MultiTimeLease", async |target| {
             let lease_count = 2;
             Ok(MultiTimeLease::new(&target.client, &target.path, lease_count, "host", wall_clock)?)
         })
@@ -135,16 +135,16 @@ fn time_leases(table: &mut Table) {
 }
 
 fn barriers(table: &mut Table) {
-    table.setup("Barrier", async |target| Ok(Barrier::new(&target.client, &target.path)?)).burst(
+    table.recipe("Barrier", async |target| Ok(Barrier::new(&target.client, &target.path)?)).burst(
         "set",
         &[Shared(Linear)],
         async |barrier, _| barrier.set().await,
     );
     table
-        .setup("Barrier(ephemeral)", async |target| Ok(Barrier::new(&target.client, &target.path)?.ephemeral()))
+        .recipe("Barrier(ephemeral)", async |target| Ok(Barrier::new(&target.client, &target.path)?.ephemeral()))
         .burst("set", &[Shared(Linear), Separate(NodePerCall)], async |barrier, _| barrier.set().await);
     table
-        .setup("Barrier(set)", async |target| {
+        .recipe("Barrier(set)", async |target| {
             Barrier::new(&target.unmetered_client, &target.path)?.set().await?;
             Ok(Barrier::new(&target.client, &target.path)?)
         })
@@ -156,7 +156,7 @@ fn barriers(table: &mut Table) {
     // The barrier opens when all calls on its path have entered: `target.calls` is the size of the
     // burst on a shared path, and 1 on separate paths. Members list each other, as contenders do.
     table
-        .setup("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
+        .recipe("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
         .burst("enter+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |barrier, _| {
             barrier.enter().await?.leave().await
         })

@@ -1,7 +1,7 @@
 //! The burst table's rows for elections, registrations and caches.
 //!
-//! `setup` prepares a recipe from a `target`, which has a client and a path. Each `burst` chained
-//! to it starts one call many times at once. The burst's closure gets the prepared recipe, and a
+//! `recipe` opens a recipe from a `target`, which has a client and a path. Each `burst` chained
+//! to it starts one call many times at once. The burst's closure gets the opened recipe, and a
 //! string that is unique per call.
 //!
 //! A burst states how the cost must grow with the number of calls, if they use one `Shared` path or
@@ -31,13 +31,13 @@ struct Leader {
 fn elections(table: &mut Table) {
     // Each candidate lists all candidates of its election, so a shared path has quadratic traffic.
     table
-        .setup("LeaderLatch", async |target| Ok(LeaderLatch::new(&target.client, &target.path)?))
+        .recipe("LeaderLatch", async |target| Ok(LeaderLatch::new(&target.client, &target.path)?))
         .burst("campaign+gained", &[Shared(Superlinear), Separate(NodePerCall)], async |latch, _| {
             latch.campaign().gained().await
         })
         .burst("campaign+lead", &[Shared(Superlinear)], async |latch, _| latch.campaign().lead(|_| async {}).await);
     table
-        .setup("LeaderLatch(leading)", async |target| {
+        .recipe("LeaderLatch(leading)", async |target| {
             let latch = LeaderLatch::new(&target.client, &target.path)?;
             let candidate = latch.campaign();
             let term = candidate.gained().await?;
@@ -55,7 +55,7 @@ fn elections(table: &mut Table) {
 }
 
 fn registrations(table: &mut Table) {
-    table.setup("KeptNode", create_node_with_child).burst(
+    table.recipe("KeptNode", create_node_with_child).burst(
         "keep+established+remove",
         &[Shared(NodePerCall)],
         async |target, name| {
@@ -65,7 +65,7 @@ fn registrations(table: &mut Table) {
         },
     );
     table
-        .setup("Group", async |target| Ok(Group::new(&target.client, &target.path)?))
+        .recipe("Group", async |target| Ok(Group::new(&target.client, &target.path)?))
         .burst("join+joined+leave", &[Shared(NodePerCall)], async |group, id| {
             let membership = group.join(&id, b"")?;
             membership.joined().await?;
@@ -73,7 +73,7 @@ fn registrations(table: &mut Table) {
         })
         .burst("members+synced", &[Separate(Linear)], async |group, _| group.members()?.synced().await);
     table
-        .setup("Discovery", async |target| Ok(Discovery::new(&target.client, &target.path)?))
+        .recipe("Discovery", async |target| Ok(Discovery::new(&target.client, &target.path)?))
         .burst("register+registered+unregister", &[Shared(NodePerCall)], async |discovery, id| {
             let registration = discovery.register(&ServiceInstance::new("db", &id))?;
             registration.registered().await?;
@@ -85,7 +85,7 @@ fn registrations(table: &mut Table) {
         });
     // Each member needs the list of all members, so a shared path has superlinear traffic.
     table
-        .setup("Partitioner", async |target| {
+        .recipe("Partitioner", async |target| {
             Ok(Partitioner::new(&target.client, &target.path, (0..target.calls).map(|number| number.to_string()))?)
         })
         .burst("join+next+release+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |partitioner, id| {
@@ -97,10 +97,10 @@ fn registrations(table: &mut Table) {
 
 /// A client needs only one cache per path, so these rows have no burst on a shared path.
 fn views(table: &mut Table) {
-    table.setup("NodeCache", create_node_with_child).burst("when", &[Separate(Linear)], async |target, _| {
+    table.recipe("NodeCache", create_node_with_child).burst("when", &[Separate(Linear)], async |target, _| {
         NodeCache::new(&target.client, &target.path)?.when(|view| (!view.is_stale).then_some(())).await
     });
-    table.setup("ChildrenCache", create_node_with_child).burst(
+    table.recipe("ChildrenCache", create_node_with_child).burst(
         "synced+settled",
         &[Separate(Linear)],
         async |target, _| {
@@ -109,13 +109,13 @@ fn views(table: &mut Table) {
             cache.settled(Duration::from_millis(100)).await
         },
     );
-    table.setup("TreeCache", create_node_with_child).burst("synced", &[Separate(Linear)], async |target, _| {
+    table.recipe("TreeCache", create_node_with_child).burst("synced", &[Separate(Linear)], async |target, _| {
         TreeCache::new(&target.client, &target.path)?.synced().await
     });
-    table.setup("SharedValue", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
+    table.recipe("SharedValue", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
         SharedValue::new(&target.client, &target.path, Utf8)?.ready().await
     });
-    table.setup("SharedMap", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
+    table.recipe("SharedMap", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
         SharedMap::new(&target.client, &target.path, Utf8)?.ready().await
     });
 }

@@ -1,5 +1,6 @@
 //! Builds the burst table: every recipe call, with how its cost is expected to grow when many such
-//! calls start at once. The submodules list the calls.
+//! calls start at once. The submodules list the calls. They import everything from here, including
+//! names that this file does not use itself.
 
 mod data;
 mod locks;
@@ -49,43 +50,44 @@ struct Table(Vec<Row>);
 impl Table {
     /// Begins the rows of a recipe. `open` creates the recipe from a `Target`, which has the client
     /// and the path. It runs before the burst, and its cost is not counted.
-    fn setup<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
-        Recipe { table: self, name, open }
+    fn recipe<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> RecipeRows<'_, O> {
+        RecipeRows { table: self, name, open }
     }
 }
 
-struct Recipe<'a, O> {
+/// Adds the rows of one recipe to the table.
+struct RecipeRows<'a, O> {
     table: &'a mut Table,
     name: &'static str,
     open: O,
 }
 
-impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
-    /// Adds one row for each item in `expected`. The closure `call` makes one call of the burst: it
-    /// gets the recipe that `open` has returned, and a string that is unique to this call. Its
-    /// result is dropped at once.
+impl<O: Copy + Send + Sync + 'static> RecipeRows<'_, O> {
+    /// Adds one row for each item in `expected`. `make_call` makes one call of the burst: it gets
+    /// the recipe that `open` has returned, and a string that is unique to this call. Its result is
+    /// dropped at once.
     fn burst<R: 'static, T, E: Into<Box<dyn Error>>>(
         self,
         name: &str,
         expected: &[Expected],
-        call: impl AsyncFn(&R, String) -> Result<T, E> + Copy + Send + Sync + 'static,
+        make_call: impl AsyncFn(&R, String) -> Result<T, E> + Copy + Send + Sync + 'static,
     ) -> Self
     where
         O: AsyncFn(Target) -> Fallible<R>,
     {
         let open = self.open;
-        // Erase the types of the recipe and its result, so that all rows fit in one table.
-        let boxed_call = move |recipe: Rc<R>| -> Call {
+        // All rows must fit in one table, whatever the types of their recipes and results.
+        let erase_types = move |recipe: Rc<R>| -> Call {
             Box::new(move |unique| {
                 let recipe = recipe.clone();
-                Box::pin(async move { call(&recipe, unique).await.map(drop).map_err(Into::into) })
+                Box::pin(async move { make_call(&recipe, unique).await.map(drop).map_err(Into::into) })
             })
         };
         // A row runs `setup` once for each path, and the returned `Call` once for each call.
         let setup: Setup = Arc::new(move |target| {
             Box::pin(async move {
                 let recipe = Rc::new(open(target).await?);
-                Ok(boxed_call(recipe))
+                Ok(erase_types(recipe))
             })
         });
         for &expectation in expected {

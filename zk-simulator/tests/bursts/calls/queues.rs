@@ -1,15 +1,19 @@
 //! The burst table's rows for queues.
 //!
-//! Each `burst` starts one call many times at once. It states how the cost must grow with the
-//! number of calls, if they use one `Shared` path or `Separate` ones. Its closure gets the result
-//! of the `setup` before it, and a string that is unique per call.
+//! Each `burst` starts one call many times at once. It runs at two sizes, and states how the cost
+//! must grow between them, if the calls use one `Shared` path or `Separate` ones. Its closure gets
+//! the result of the `recipe` before it, and a string that is unique per call.
 //!
 //! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
 //! `target.calls` is the number of calls that the queue will get.
 //! The traffic of `target.unmetered_client` does not count.
 //!
-//! A name such as `Queue(exact)` lists the queue's options. With `exact`, a call finds out its
-//! result after a lost reply. With `in_turn`, consumers take turns through a lock.
+//! A name such as `Queue(exact)` says how the queue is set up:
+//!
+//! * `exact`: a call finds out its result after a lost reply. A take writes a *receipt* node for
+//!   that.
+//! * `in_turn`: consumers take turns through a lock.
+//! * `kept`: not an option. The queue is so long that the consumer keeps its child list.
 
 use zk_proto::recipes::queue::*;
 
@@ -59,40 +63,40 @@ async fn id_queue_with_items(target: &Target, items: usize) -> Fallible<IdQueue>
 
 fn puts(table: &mut Table) {
     let put = async |queue: &Queue, _| require_done(queue.put(ITEM).await?);
-    table.setup("Queue", async |target| queue_with_items(&target, 0).await).burst("put", &[Shared(Linear)], put);
-    table.setup("Queue(exact)", async |target| Ok(queue_with_items(&target, 0).await?.exact())).burst(
+    table.recipe("Queue", async |target| queue_with_items(&target, 0).await).burst("put", &[Shared(Linear)], put);
+    table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, 0).await?.exact())).burst(
         "put",
         &[Shared(Linear), Separate(Linear)],
         put,
     );
     table
-        .setup("Queue(limit)", async |target| {
+        .recipe("Queue(limit)", async |target| {
             // There is room for every put, so none has to wait.
             Ok(queue_with_items(&target, 0).await?.limit(target.calls, WhenFull::Wait))
         })
         .burst("put", &[Shared(Linear)], put);
-    table.setup("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).burst(
+    table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).burst(
         "put",
         &[Shared(Linear)],
         async |queue, _| require_done(queue.put(1, ITEM).await?),
     );
-    table.setup("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).burst(
+    table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).burst(
         "put",
         &[Shared(Linear)],
         async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?),
     );
     table
-        .setup("WorkQueue", async |target| work_queue_with_items(&target, 0).await)
+        .recipe("WorkQueue", async |target| work_queue_with_items(&target, 0).await)
         .burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(ITEM).await?))
         .burst("put_with_priority", &[Shared(Linear)], async |queue, _| {
             require_done(queue.put_with_priority(1, ITEM).await?)
         });
-    table.setup("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact())).burst(
+    table.recipe("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact())).burst(
         "put_all",
         &[Shared(Linear)],
         async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?),
     );
-    table.setup("IdQueue", async |target| id_queue_with_items(&target, 0).await).burst(
+    table.recipe("IdQueue", async |target| id_queue_with_items(&target, 0).await).burst(
         "put",
         &[Shared(Linear)],
         async |queue, id| require_done(queue.put(&id, ITEM).await?),
@@ -103,27 +107,27 @@ fn puts(table: &mut Table) {
 /// make up to `n²` attempts, each of which may list the queue.
 fn takes(table: &mut Table) {
     table
-        .setup("Queue", async |target| queue_with_items(&target, target.calls).await)
+        .recipe("Queue", async |target| queue_with_items(&target, target.calls).await)
         .burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await)
         .burst("take_timeout", &[Shared(Superlinear)], async |queue, _| queue.take_timeout(HOUR).await)
         .burst("try_take", &[Shared(Superlinear)], async |queue, _| queue.try_take().await);
     // Taking turns avoids the competition, but each of the `n` takes still lists up to `n` items.
-    table.setup("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn())).burst(
+    table.recipe("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn())).burst(
         "take",
         &[Shared(Superlinear)],
         async |queue, _| queue.take().await,
     );
-    table.setup("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact())).burst(
+    table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact())).burst(
         "take",
         &[Shared(Superlinear), Separate(Linear)],
         async |queue, _| queue.take().await,
     );
     // The exception: takes are `Linear` if they share a kept child list. See `BACKLOG`.
     table
-        .setup("Queue(exact,kept)", async |target| {
+        .recipe("Queue(exact,kept)", async |target| {
             let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
-            // Make the parent of the `exact` takes' receipt nodes persistent. As a container, the
-            // server might delete it in only one of the two bursts whose costs are compared.
+            // Make the parent of the receipts persistent. As a container, the server might delete
+            // it at only one of the two sizes, which would distort the comparison.
             target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
             // Warm up: a consumer keeps the child list from its second take on.
             _ = queue.take().await?;
@@ -132,14 +136,14 @@ fn takes(table: &mut Table) {
         })
         .burst("take", &[Shared(Linear)], async |queue, _| queue.take().await);
     table
-        .setup("PriorityQueue", async |target| {
+        .recipe("PriorityQueue", async |target| {
             let queue = PriorityQueue::new(&target.client, &target.path)?;
             fill(target.calls, async || queue.put(1, ITEM).await).await?;
             Ok(queue)
         })
         .burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
     table
-        .setup("DelayQueue", async |target| {
+        .recipe("DelayQueue", async |target| {
             let queue = DelayQueue::new(&target.client, &target.path, wall_clock)?;
             fill(target.calls, async || queue.put(wall_clock(), ITEM).await).await?;
             Ok(queue)
@@ -158,7 +162,7 @@ async fn ack(delivery: Option<Delivery>) -> Fallible {
 /// shared queue, the calls compete as in [`takes`]. `remove` also claims each item that it deletes.
 fn claims(table: &mut Table) {
     table
-        .setup("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await)
+        .recipe("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await)
         .burst("take+ack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
             queue.take().await?.ack().await
         })
@@ -171,7 +175,7 @@ fn claims(table: &mut Table) {
         .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await);
     table
-        .setup("IdQueue", async |target| id_queue_with_items(&target, target.calls).await)
+        .recipe("IdQueue", async |target| id_queue_with_items(&target, target.calls).await)
         .burst("take+ack", &[Shared(Superlinear)], async |queue, _| queue.take().await?.ack().await)
         .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await)
@@ -180,7 +184,7 @@ fn claims(table: &mut Table) {
 
 fn reads(table: &mut Table) {
     table
-        .setup("Queue", async |target| queue_with_items(&target, FEW).await)
+        .recipe("Queue", async |target| queue_with_items(&target, FEW).await)
         .burst("peek", &[Shared(Linear)], async |queue, _| queue.peek().await)
         .burst("len", &[Shared(Linear)], async |queue, _| queue.len().await)
         .burst("is_empty", &[Shared(Linear)], async |queue, _| queue.is_empty().await);

@@ -1,4 +1,7 @@
 //! Programs for the cost table that elect and observe leaders.
+//!
+//! A [`Run`] measures a program's requests, waiting time and failed calls, which the test compares
+//! with the cost table, `table.txt`.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 
@@ -9,8 +12,8 @@ use crate::run::{Fallible, Run, ensure, with_background};
 /// chosen so that the fault hits the middle of the work.
 const MID_WORK_MS: usize = 102;
 
-/// Eight concurrent clients each win the election four times. A leader works for 10 ms, and leaves
-/// the election by dropping its candidate. The run's scale multiplies the number of clients.
+/// Each client of [`repeat_on_contenders`] wins the election once per repetition. A leader works
+/// for 10 ms, and leaves the election by dropping its candidate.
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
