@@ -7,12 +7,14 @@ use super::{ConnectionId, Phase, Server};
 
 #[doc(hidden)]
 impl Server {
-    /// Like [`poll_timeout`](Self::poll_timeout), but skips the periodic check for expired
-    /// containers and TTL nodes while none can expire. That saves most wake-ups of an idle server.
+    /// Like [`poll_timeout`](Self::poll_timeout), but skips *reaping*, the periodic check for empty
+    /// containers and expired TTL nodes, while it could delete nothing. That saves most wake-ups of
+    /// an idle server.
+    ///
     /// A skipped check stays due, so the caller must handle any elapsed timeout before it passes
     /// input. Otherwise that check would run late, and see nodes that the input has changed.
     pub fn poll_next_change(&self) -> Option<Instant> {
-        if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
+        if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline_without_reaping() }
     }
 
     /// Returns whether any ACL so far has restricted reading. If so, the server may have withheld a

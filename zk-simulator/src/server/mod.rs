@@ -237,7 +237,7 @@ impl Server {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        earlier(self.next_deadline(), self.reaping_due())
+        earlier(self.next_deadline_without_reaping(), self.reaping_due())
     }
 
     /// Returns a connection for which [`poll_transmit`](Self::poll_transmit) or
@@ -286,7 +286,7 @@ impl Server {
     }
 
     /// Returns the next timeout other than the check for empty containers and expired TTL nodes.
-    fn next_deadline(&self) -> Option<Instant> {
+    fn next_deadline_without_reaping(&self) -> Option<Instant> {
         let deadline = earlier(self.sessions.next_expiry_ms().map(from_ms), self.connections.next_deadline());
         earlier(deadline, self.next_end_of_lag().map(|(due, _)| due))
     }

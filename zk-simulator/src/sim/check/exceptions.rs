@@ -5,22 +5,27 @@
 //! with `NoAuth` only if a server sent that error to the same client, during that call, for a node
 //! that the lock uses. [`RefusalLog`] records every refusal, so that checks can look it up.
 //!
-//! # Other allowed exceptions to the guarantees
+//! The log also justifies two exceptions to the recipes' guarantees:
 //!
-//! A holder may consider its lock lost although a server was reachable in time, if its session was
-//! throttled within the last session timeout.
+//! * A holder may consider its lock lost although a server was reachable in time, if its session
+//!   was throttled within the last session timeout. See [`RefusalLog::has_throttled`].
+//! * An exactly-once add, or the ack of a work queue, may return `Unknown` if its resend was
+//!   refused while a late write was possible. See [`RefusalLog::has_refused_resend`].
 //!
-//! The remaining exceptions come from a *late write*:
+//! # Late writes
+//!
+//! A *late write* commits after later requests of its session:
 //!
 //! 1. A server stalls while it has a client's write and an unanswered handshake of that client.
 //! 2. The client moves to another server, and sends more requests.
 //! 3. The stalled server recovers. The handshake moves the session back, and the write commits.
 //!
-//! | recipe | exception | condition |
-//! |---|---|---|
-//! | exactly-once counter, work queue | an add or an ack returns `Unknown` | [`RefusalLog::has_refused_resend`] |
-//! | `KeptNode` | it has two sequential nodes | one session created both, one by a late write |
-//! | barrier | an abandoned `set` creates its node after a later call has succeeded | it happens at most once |
+//! Two more exceptions for late writes need no log, and are checked by their workloads:
+//!
+//! * `recipes/kept/mod.rs`: a `KeptNode` may have two sequential nodes if one session has created
+//!   both, one of them by a late write.
+//! * `recipes/barriers/single.rs`: an abandoned `Barrier::set` may create its node after a later
+//!   call has succeeded, but only once.
 
 use std::collections::BTreeMap;
 

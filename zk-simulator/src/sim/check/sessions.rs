@@ -48,32 +48,39 @@ pub(crate) struct Expired {
     pub(crate) is_taken_over: bool,
 }
 
+/// The client's reconnect schedule, in terms of the session timeout. The bounds follow from
+/// `timeout_fractions.rs` of `zk-proto`. A *round* is one dial to each server. The times in the
+/// comments are for a 10 s timeout.
 impl Expired {
     /// Returns how long the client may take to dial a server that has become reachable.
-    ///
-    /// The bounds follow from the client's reconnect schedule, in `timeout_fractions.rs` of
-    /// `zk-proto`. A *round* is one dial to each server. The times below are for a 10 s timeout.
     fn allowed_dial_delay(&self) -> Duration {
-        let timeout = self.timeout;
-        // A session can outlive its timeout by a server tick, so the client assumes expiry only
-        // after 15 s of silence. This threshold, 14 s, is a little below that.
-        let may_assume_expiry = self.silent_for > timeout * 14 / 10;
-        if may_assume_expiry {
-            // The session can still exist, because a restarted ensemble keeps it for another 10 s.
-            // The client only aims to complete one round in that time. A round takes up to 8.625 s:
-            // 5 s for the longest dial, 2.5 s for all others, and 1.125 s of back-offs.
-            let round_time = timeout * 9 / 10;
-            // The client sometimes gives a dial more than those 5 s. Add the excess.
-            let extra_dial_time = self.longest_dial.saturating_sub(timeout / 2);
-            return round_time + extra_dial_time;
+        if self.may_assume_expiry() {
+            // The session can still exist, because a restarted ensemble keeps it for another
+            // timeout. The client only aims to complete one round in that time.
+            return self.slowest_round();
         }
         if self.is_taken_over {
             // The client does not know when the previous process last reached a server, and so when
             // the session expires. It starts a round every 2.5 s. Allow for two.
-            return timeout / 2;
+            return self.timeout / 2;
         }
         // The client knows that expiry is near, and starts a round every 0.5 s. Allow for two.
-        timeout / 10
+        self.timeout / 10
+    }
+
+    /// A session can outlive its timeout by a server tick, so the client assumes expiry only after
+    /// 15 s of silence. This threshold is a little below that.
+    fn may_assume_expiry(&self) -> bool {
+        self.silent_for > self.timeout * 14 / 10
+    }
+
+    /// Returns how long a round may take once the client assumes expiry.
+    fn slowest_round(&self) -> Duration {
+        // Rounded up from 5 s for the longest dial, 2.5 s for all others and 1.125 s of back-offs.
+        let usual_round = self.timeout * 9 / 10;
+        let usual_longest_dial = self.timeout / 2;
+        // The client sometimes gives a dial more time than usual.
+        usual_round + self.longest_dial.saturating_sub(usual_longest_dial)
     }
 }
 
@@ -114,11 +121,10 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
-    // `outcomes` counts the slots that the client has reserved for the results of requests.
-    // `backlog` counts the requests in the send queue.
-    let Inspection { backlog, in_flight, slots: [outcomes, ..], .. } = inspection;
-    ensure(*backlog == 0 && *in_flight == 0 && *outcomes == 0, "rest", || {
-        format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots")
+    let Inspection { backlog: unsent, in_flight, slots, .. } = *inspection;
+    let [request_slots, _watchers, _timers, _state_streams] = slots;
+    ensure(unsent == 0 && in_flight == 0 && request_slots == 0, "rest", || {
+        format!("client P{process} has {unsent} requests waiting, {in_flight} unanswered, {request_slots} slots")
     })
 }
 

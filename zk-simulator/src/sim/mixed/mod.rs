@@ -171,7 +171,7 @@ impl Application for MixedApp {
     fn killed(&mut self, process: u32) {
         self.shared.borrow_mut().ledger.killed(process);
         // Dropping a watcher calls into the client, so do that only after the borrow has ended.
-        let watchers = self.watch_sets.remove(&process).map(|watch_set| watch_set.borrow_mut().take_all());
+        let watchers = self.watch_sets.remove(&process).map(|watch_set| watch_set.borrow_mut().remove_all());
         drop(watchers);
     }
 }
@@ -235,7 +235,7 @@ async fn poll_watches(actor: Actor) {
         // The set wakes this task when a watch is added or has an event.
         watch_set.borrow_mut().waker = Some(cx.waker().clone());
         check_ready_events(process, watch_set, client.session());
-        // Another task can stop this one with `WatchSet::ask_to_close`.
+        // Another task can stop this one with `WatchSet::stop_polling`.
         if watch_set.borrow().is_closed {
             return Poll::Ready(());
         }

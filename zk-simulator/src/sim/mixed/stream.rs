@@ -113,9 +113,9 @@ impl Stream {
     /// Returns the positions at which the watch may continue after the application's read.
     ///
     /// The last events of the resync may be newer than the read. Suppose the changes are A, B and
-    /// C, the read shows only A, and the events for A and B have arrived. Then C is due next.
-    /// Without zxids, it is unknown how many events are newer than the read, so this tries every
-    /// count.
+    /// C, the read shows only A, and the events for A and B have arrived. Then one event is newer
+    /// than the read, so `newer_count` is 1, and C is due next. Without zxids that count is
+    /// unknown, so this tries every one.
     fn positions_after_resync(&self, first_unread: usize) -> Vec<usize> {
         let events = &self.events_during_resync;
         let mut positions = Vec::new();
@@ -150,30 +150,37 @@ impl Stream {
         if !is_in_scope {
             return Err(self.unexpected_event(&event));
         }
-        // `tells_zxid` means that the servers put zxids into events (3.9 and later). An event may
-        // still lack one if it reports a past change, as when `setWatches` restores a one-shot
-        // watch. All watches of the path get such an event, and it cannot be matched to a change.
-        if zxid.is_none() && oracle.tells_zxid() {
+        // An event lacks its zxid if it reports a past change, as when `setWatches` restores a
+        // one-shot watch. All watches of the path get it, and it cannot be matched to a change.
+        if oracle.events_have_zxids && zxid.is_none() {
             return Ok(());
         }
-        // During a resync the position is unknown. So an event with a zxid only has to match some
-        // change, and an event without one is accepted unchecked.
-        if self.is_resyncing() {
-            let is_known = zxid.is_none() || self.expected.iter().any(|expected| event.matches(expected));
-            let result = if is_known { Ok(()) } else { Err(self.unexpected_event(&event)) };
-            self.events_during_resync.push(event);
-            return result;
-        }
-        let positions = self.positions_after(&event);
+        if self.is_resyncing() { self.check_during_resync(event) } else { self.check_is_due(&event) }
+    }
+
+    /// During a resync the position is unknown. So an event with a zxid only has to match some
+    /// change, and an event without one is accepted unchecked.
+    fn check_during_resync(&mut self, event: ReportedEvent) -> Result<(), Violation> {
+        let is_known = event.zxid.is_none() || self.expected.iter().any(|expected| event.matches(expected));
+        let result = if is_known { Ok(()) } else { Err(self.unexpected_event(&event)) };
+        self.events_during_resync.push(event);
+        result
+    }
+
+    /// Checks that the event is due at some position, and advances past it. The only exception is
+    /// the late child event after a resync.
+    fn check_is_due(&mut self, event: &ReportedEvent) -> Result<(), Violation> {
+        let positions = self.positions_after(event);
         if !positions.is_empty() {
             self.positions = positions;
             return Ok(());
         }
-        if self.allows_late_child_event && kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() {
+        let may_be_late_child_event = event.kind == WatchedEventKind::NodeChildrenChanged && event.zxid.is_none();
+        if may_be_late_child_event && self.allows_late_child_event {
             self.allows_late_child_event = false;
             return Ok(());
         }
-        Err(self.unexpected_event(&event))
+        Err(self.unexpected_event(event))
     }
 
     /// Returns the positions at which the watch may be after this event, in ascending order.

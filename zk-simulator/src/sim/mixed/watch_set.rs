@@ -18,7 +18,7 @@ use zk_proto::{
 };
 
 use super::stream::Stream;
-use crate::sim::{Oracle, Process, Violation, names};
+use crate::sim::{NodeState, Oracle, Process, Violation, names};
 
 /// The state that the owner of a watch knows.
 #[derive(Debug)]
@@ -41,6 +41,26 @@ impl KnownState {
             Self::Children(..) => "children",
             Self::Everything(stream) if stream.is_recursive() => "recursive",
             Self::Everything(_) => "persistent",
+        }
+    }
+
+    /// Returns whether `stat` shows a change that must have fired a one-shot watch on that node.
+    fn is_older_than(&self, stat: &Stat) -> bool {
+        match self {
+            Self::Data(mzxid) => stat.mzxid > *mzxid,
+            Self::Missing(zxid) => stat.czxid > *zxid,
+            Self::Children(_, pzxid) => stat.pzxid > *pzxid,
+            Self::Everything(_) => false,
+        }
+    }
+
+    /// Returns whether the owner has no reason to read again. `node` is the committed state.
+    fn is_current(&self, node: Option<&NodeState>) -> bool {
+        match self {
+            Self::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
+            Self::Missing(_) => node.is_none(),
+            Self::Children(czxid, pzxid) => node.is_some_and(|node| (node.czxid, node.pzxid) == (*czxid, *pzxid)),
+            Self::Everything(stream) => !stream.is_resyncing(),
         }
     }
 }
@@ -80,7 +100,7 @@ pub(super) struct WatchSet {
     pub(super) waker: Option<Waker>,
     /// The polling task takes these and starts a read for each. Its success calls `finish_resync`.
     pub(super) pending_resyncs: Vec<Resync>,
-    /// Whether the watches are no longer polled.
+    /// Once this is set, `add` ignores new watches. The polling task reads it, and then ends.
     pub(super) is_closed: bool,
     last_id: u64,
 }
@@ -121,20 +141,20 @@ impl WatchSet {
         self.active.pop_first().map(|(_, active)| active.watcher)
     }
 
-    /// Asks the task that polls the watches to end. The watches stay until `close` removes them.
-    pub(super) fn ask_to_close(&mut self) {
+    /// Asks the polling task to end. It checks the remaining events, and then calls `close`.
+    pub(super) fn stop_polling(&mut self) {
         self.is_closed = true;
         self.waker.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// Removes all watches, and accepts no more.
+    /// Removes all watches, and accepts no more. The polling task calls this as it ends.
     pub(super) fn close(&mut self) -> Vec<Watcher> {
         self.is_closed = true;
         self.waker = None;
-        self.take_all()
+        self.remove_all()
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Watcher> {
+    pub(super) fn remove_all(&mut self) -> Vec<Watcher> {
         std::mem::take(&mut self.active).into_values().map(|active| active.watcher).collect()
     }
 
@@ -198,18 +218,11 @@ impl WatchSet {
         oracle: &Oracle,
     ) -> Result<(), Violation> {
         for active in self.active.values_mut() {
-            let should_have_fired = match &mut active.known {
-                KnownState::Data(mzxid) => active.server_path == path && stat.mzxid > *mzxid,
-                KnownState::Missing(zxid) => active.server_path == path && stat.czxid > *zxid,
-                KnownState::Children(_, pzxid) => active.server_path == path && stat.pzxid > *pzxid,
-                KnownState::Everything(stream) => {
-                    if stream.watches_path(path) {
-                        stream.check_reported_up_to(stat.mzxid, oracle)?;
-                    }
-                    false
+            if let KnownState::Everything(stream) = &mut active.known {
+                if stream.watches_path(path) {
+                    stream.check_reported_up_to(stat.mzxid, oracle)?;
                 }
-            };
-            if should_have_fired {
+            } else if active.server_path == path && active.known.is_older_than(stat) {
                 let what =
                     format!("{path} is shown as {stat:?}, and a watch that knows {:?} did not tell", active.known);
                 return Err(Violation::new("watch order", what));
@@ -223,20 +236,11 @@ impl WatchSet {
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
         for active in self.active.values_mut() {
+            if let KnownState::Everything(stream) = &mut active.known {
+                stream.check_reported_up_to(oracle.last(), oracle)?;
+            }
             let node = oracle.node(&active.server_path);
-            let is_current = match &mut active.known {
-                KnownState::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
-                KnownState::Missing(_) => node.is_none(),
-                KnownState::Children(czxid, pzxid) => {
-                    node.is_some_and(|node| (node.czxid, node.pzxid) == (*czxid, *pzxid))
-                }
-                KnownState::Everything(stream) => {
-                    stream.check_reported_up_to(oracle.last(), oracle)?;
-                    // By now, the owner must have read the node again after its last `Resync`.
-                    !stream.is_resyncing()
-                }
-            };
-            if !is_current {
+            if !active.known.is_current(node) {
                 let what =
                     format!("the watch on {} knows {:?}, and does not tell {node:?}", active.server_path, active.known);
                 return Err(Violation::new("watches", what));

@@ -1,7 +1,7 @@
 //! Simulated TCP connections: a process reads and writes at one end, a server at the other.
 //!
 //! Each direction is a [`Pipe`] of bytes in transit. Besides reads, writes and closes, this file
-//! has the faults of a connection: cuts, stalls, and lost bytes or replies. In traces, `P1` is a
+//! has the faults of a connection: cuts, delays, and lost bytes or replies. In traces, `P1` is a
 //! process and `C1` a connection.
 
 use std::io::{self, ErrorKind, IoSlice};
@@ -229,7 +229,7 @@ impl Net {
     }
 
     /// Holds back the bytes in transit to the server, or to the client.
-    pub(crate) fn stall(&mut self, id: u32, direction: Direction, until: Instant) {
+    pub(crate) fn hold_traffic(&mut self, id: u32, direction: Direction, until: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let (pipe, event) = match direction {
             Direction::ToServer => (&mut connection.to_server, SimEvent::ArriveAtServer(id)),

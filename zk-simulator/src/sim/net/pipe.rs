@@ -78,7 +78,7 @@ impl Pipe {
                 self.in_transit.push_back((at, bytes.slice(..taken)));
             }
         }
-        // The receiver must learn of the cut, even if the pipe was stalled or losing bytes.
+        // The receiver must learn of the cut, even if the pipe was holding or losing bytes.
         self.held_until = Instant::ORIGIN;
         self.is_black_hole = false;
         self.sent_close = Some((at, close));

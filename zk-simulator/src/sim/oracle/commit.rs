@@ -228,13 +228,13 @@ mod tests {
     impl Oracle {
         /// Like [`Self::with_history`], for servers whose watch events carry no zxid.
         pub(crate) fn with_history_before_3_9(steps: &str) -> Self {
-            Self { tells_zxid: false, ..Self::with_history(steps) }
+            Self { events_have_zxids: false, ..Self::with_history(steps) }
         }
 
         /// Returns a history with one transaction for each step: `+/a` creates a node, `=/a` sets
         /// its data, and `-/a` deletes it.
         pub(crate) fn with_history(steps: &str) -> Self {
-            let mut oracle = Self { tells_zxid: true, ..Self::default() };
+            let mut oracle = Self { events_have_zxids: true, ..Self::default() };
             oracle.add_initial_node("/", None, &Stat::default());
             for (zxid, step) in (1..).zip(steps.split_whitespace()) {
                 let effect = match step.split_at(1) {

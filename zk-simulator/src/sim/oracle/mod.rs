@@ -110,20 +110,20 @@ pub struct Oracle {
     /// The transactions that changed a hidden node or its list of children, with that node.
     withheld_events: Vec<(Zxid, Arc<str>)>,
     last: Zxid,
-    tells_zxid: bool,
+    /// Whether the servers put the zxid of the change into watch events, as 3.9 and later do.
+    pub(crate) events_have_zxids: bool,
 }
 
 impl Oracle {
-    /// Creates an empty history. `tells_zxid` says whether the servers' watch events carry the zxid
-    /// of the change.
-    pub(crate) fn new(tells_zxid: bool) -> Self {
-        Self { tells_zxid, ..Self::default() }
+    /// Creates an empty history.
+    pub(crate) fn new(events_have_zxids: bool) -> Self {
+        Self { events_have_zxids, ..Self::default() }
     }
 
     /// Returns whether watch events carry the zxid of the change. Those of 3.9 do, except for
     /// changes that happened while the client was disconnected.
     pub fn tells_zxid(&self) -> bool {
-        self.tells_zxid
+        self.events_have_zxids
     }
 
     /// Records a node that exists before the first transaction.
@@ -216,6 +216,11 @@ impl Oracle {
 
     /// Returns what a transaction did, if one has this zxid.
     pub fn deed(&self, zxid: Zxid) -> Option<&Deed> {
+        self.transaction(zxid)
+    }
+
+    /// Looks up a committed transaction. Its public name is [`deed`](Self::deed).
+    pub(crate) fn transaction(&self, zxid: Zxid) -> Option<&Deed> {
         self.transactions.get(&zxid)
     }
 

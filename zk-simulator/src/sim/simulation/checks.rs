@@ -15,9 +15,9 @@ use crate::sim::{
 };
 
 impl Simulation {
-    /// Checks a session that the servers have ended. Unless it was closed or expired by an injected
-    /// fault, it has expired for lack of heartbeats. Its client must then have stopped relying on
-    /// it, and must have had no chance to reconnect in time.
+    /// Checks a session that the servers have ended. Unless its client closed it, or an injected
+    /// fault expired it, it has expired for lack of heartbeats. Its client must then have stopped
+    /// relying on it, and must have had no chance to reconnect in time.
     pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
         if self.expired_by_fault.contains(&session) || net.checker.is_closing(session) {
@@ -53,14 +53,16 @@ impl Simulation {
     fn expiry_facts(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
         let (timeout, last_heartbeat) = net.checker.heartbeats.last(session)?;
         let reachable_since = net.reachable_since(process)?.max(self.ensemble.available_since()?);
+        // If the last heartbeat predates the process, the process has taken the session over from
+        // another one, and has never connected.
+        let is_taken_over = self.running.get(&process).is_some_and(|running| last_heartbeat < running.started_at);
         Some(Expired {
             session,
             timeout,
             silent_for: net.now.saturating_since(last_heartbeat),
             reachable_for: net.now.saturating_since(reachable_since),
             longest_dial: net.longest_dial(process, reachable_since),
-            // The process has taken the session over from another one, and has never connected.
-            is_taken_over: self.running.get(&process).is_some_and(|running| last_heartbeat < running.started_at),
+            is_taken_over,
         })
     }
 

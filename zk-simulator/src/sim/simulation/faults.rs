@@ -3,9 +3,15 @@
 //! A fault that lasts for a while may schedule a [`FaultStep`]. For example, a server crash
 //! schedules the restart, which [`recovery`](super::recovery) later performs.
 //!
+//! Two faults delay requests, and both are recorded as `Fault::StallUp`:
+//!
+//! * *Held traffic*: the network delays the bytes of one connection.
+//! * A [*server stall*](super::server_stall): a server holds back a session's requests to the
+//!   leader, so that they can commit after the client has reconnected.
+//!
 //! In traces, `P1` is a process, `S1` a server and `C1` a connection.
 
-use zk_proto::SessionId;
+use zk_proto::{Instant, SessionId};
 
 use super::Simulation;
 use crate::sim::{
@@ -19,10 +25,8 @@ impl Simulation {
             return;
         }
         self.schedule_next_fault();
-        // Some workloads test writes that commit after their client has reconnected. In some of
-        // their runs, most faults are therefore server stalls (see `stall_random_server`). These
-        // are recorded as `StallUp`, like any delay of requests.
-        let is_server_stall = self.draw_extra_stall();
+        // In some runs of the workloads that test late writes, most faults are server stalls.
+        let is_server_stall = self.draw_server_stall_instead();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
         // The fault draws its random numbers from a fork, and leaves the main generator unchanged.
         // One kind of fault can then be switched off without reshuffling the others.
@@ -62,8 +66,8 @@ impl Simulation {
             Fault::Reset => self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().cut(id, Close::Reset)),
             Fault::CutBehindRequest => self.cut_after_next_request(),
             Fault::Swallow => self.drop_next_reply(),
-            Fault::StallUp => self.on_random_connection(fault, |sim, id| sim.hold_traffic(id, Direction::ToServer)),
-            Fault::StallDown => self.on_random_connection(fault, |sim, id| sim.hold_traffic(id, Direction::ToClient)),
+            Fault::StallUp => self.on_random_connection(fault, Self::hold_requests_or_stall_server),
+            Fault::StallDown => self.on_random_connection(fault, Self::hold_replies),
             Fault::DeafServer => {
                 self.on_random_connection(fault, |sim, id| sim.net.borrow_mut().black_hole(id, Direction::ToServer))
             }
@@ -169,20 +173,25 @@ impl Simulation {
         true
     }
 
-    /// Holds back a connection's bytes for up to 9 s. Towards the server, half of the calls try a
-    /// server stall instead. That needs several servers, a run that allows late writes, and no
-    /// other server stall in progress.
-    fn hold_traffic(&mut self, id: u32, direction: Direction) {
-        let until = self.now() + self.rng.millis(50, 9_000);
-        let prefers_server_stall = matches!(direction, Direction::ToServer) && self.rng.once_in(2);
-        if prefers_server_stall && self.try_begin_server_stall(id) {
-            return;
+    /// In half of the calls, tries a server stall first. That needs several servers, a run that
+    /// allows late writes, and no other server stall in progress.
+    fn hold_requests_or_stall_server(&mut self, id: u32) {
+        let until = self.draw_end_of_hold();
+        let has_stalled_server = self.rng.once_in(2) && self.try_begin_server_stall(id);
+        if !has_stalled_server {
+            self.net.borrow_mut().hold_traffic(id, Direction::ToServer, until);
         }
-        self.net.borrow_mut().stall(id, direction, until);
     }
 
-    /// Makes a server hold back a session's requests to the leader, so that they can commit after
-    /// the client has reconnected.
+    fn hold_replies(&mut self, id: u32) {
+        let until = self.draw_end_of_hold();
+        self.net.borrow_mut().hold_traffic(id, Direction::ToClient, until);
+    }
+
+    fn draw_end_of_hold(&mut self) -> Instant {
+        self.now() + self.rng.millis(50, 9_000)
+    }
+
     fn stall_random_server(&mut self) -> bool {
         if self.server_stall.is_some() {
             return false;
@@ -199,7 +208,7 @@ impl Simulation {
     fn delay_then_cut_off(&mut self, id: u32) {
         let Some(process) = self.net.borrow().connections.get(&id).map(|connection| connection.process) else { return };
         let until = self.now() + self.rng.millis(800, 6_000);
-        self.net.borrow_mut().stall(id, Direction::ToClient, until);
+        self.net.borrow_mut().hold_traffic(id, Direction::ToClient, until);
         let after = self.rng.millis(0, 400);
         self.schedule(after, SimEvent::FaultStep(FaultStep::BlackHoleToServer(id)));
         let offline_until = until + self.rng.millis(8_000, 20_000);

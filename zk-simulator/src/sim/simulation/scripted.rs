@@ -157,7 +157,7 @@ impl Controls {
 
     /// Imitates a pause of the server: it reads nothing from its connections for some time.
     pub fn pause(&self, time: Duration) {
-        self.for_each_connection(|net, id| net.stall(id, Direction::ToServer, net.now + time));
+        self.for_each_connection(|net, id| net.hold_traffic(id, Direction::ToServer, net.now + time));
     }
 
     /// Imitates a host that dies without closing its connections: they lose all bytes from now on.

@@ -33,7 +33,7 @@ pub(super) struct ServerStall {
 
 impl Simulation {
     /// Draws whether a stall takes the place of the next fault.
-    pub(super) fn draw_extra_stall(&mut self) -> bool {
+    pub(super) fn draw_server_stall_instead(&mut self) -> bool {
         self.run_state.late_writes.get() == LateWrites::Frequent
             && self.seed % STALLING_RUN_ONCE_IN == 0
             && self.ensemble.len() > 1

@@ -17,7 +17,7 @@ pub(super) struct Reply<'a> {
     pub(super) session: SessionId,
     pub(super) zxid: Zxid,
     pub(super) err: ErrorCode,
-    /// The committed history. `deed(zxid)` returns what a transaction did.
+    /// The committed history.
     pub(super) oracle: &'a Oracle,
 }
 
@@ -114,7 +114,7 @@ impl Reply<'_> {
     /// Checks that the reply's transaction belongs to its session, and has written `path`.
     fn check_committed(&self, path: &str) -> Result<(), String> {
         let Self { session, zxid, oracle, .. } = *self;
-        let transaction = oracle.deed(zxid);
+        let transaction = oracle.transaction(zxid);
         if transaction.is_some_and(|transaction| transaction.session == session && transaction.paths.contains(path)) {
             return Ok(());
         }
@@ -123,7 +123,7 @@ impl Reply<'_> {
 
     /// Returns whether the reply's transaction belongs to its session, and has changed anything.
     fn has_taken_effect(&self) -> bool {
-        let transaction = self.oracle.deed(self.zxid);
+        let transaction = self.oracle.transaction(self.zxid);
         transaction.is_some_and(|transaction| transaction.session == self.session && transaction.is_effective)
     }
 

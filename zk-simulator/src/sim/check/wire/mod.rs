@@ -63,6 +63,39 @@ enum Stage {
     OutOfOrder,
 }
 
+/// The times that show whether a client keeps a silent connection for too long.
+#[derive(Debug, Default)]
+struct Timing {
+    connect_requested_at: Instant,
+    /// The session timeout in the connect request.
+    requested_timeout: Duration,
+    /// The session timeout in the connect response.
+    negotiated_timeout: Duration,
+    last_read_at: Instant,
+}
+
+/// The auth packets of one connection.
+#[derive(Debug, Default)]
+struct Credentials {
+    /// Those of the process's earlier connections. They must precede any application request.
+    required: BTreeSet<Bytes>,
+    presented: BTreeSet<Bytes>,
+}
+
+/// The zxids with which `requests` checks the connect request and `setWatches` of a connection.
+#[derive(Debug, Default)]
+struct Zxids {
+    /// The last zxid that the client claimed to have seen, in its connect request.
+    claimed: Zxid,
+    /// The lowest zxid that `setWatches` may carry. The server reports the changes after that zxid,
+    /// so a lower one could repeat events.
+    min_set_watches: Zxid,
+    /// The last zxid that the process had seen on read-only servers when it opened the connection.
+    /// A session that began on such a server cannot be resumed elsewhere. The client then asks for
+    /// a new one, but may keep this zxid in its connect request.
+    earlier_read_only: Zxid,
+}
+
 /// The state of one connection. `check_request` and `check_reply` update it with each frame.
 #[derive(Debug, Default)]
 struct ConnectionChecker {
@@ -78,28 +111,12 @@ struct ConnectionChecker {
     open_xids: BTreeSet<i32>,
     unanswered_pings: usize,
     unanswered_auths: usize,
-    connect_requested_at: Instant,
-    requested_timeout: Duration,
-    /// When the client last read something.
-    read_at: Instant,
-    /// The negotiated session timeout.
-    timeout: Duration,
-    /// The credentials that the client must present before any request.
-    required_credentials: BTreeSet<Bytes>,
-    /// The credentials that the client has presented.
-    credentials: BTreeSet<Bytes>,
+    timing: Timing,
+    credentials: Credentials,
+    zxids: Zxids,
     /// Whether the client has written a request other than a ping, auth, SASL, `closeSession`, or a
     /// `setWatches` with `SET_WATCHES_XID`.
     has_sent_application_request: bool,
-    /// The last zxid that the client claimed to have seen, in its connect request.
-    connect_request_zxid: Zxid,
-    /// The lowest zxid that `setWatches` may carry on this connection. The server reports the
-    /// changes after that zxid, so a lower one could repeat events.
-    min_set_watches_zxid: Zxid,
-    /// The last transaction that the process has seen on read-only servers. A session that began on
-    /// such a server cannot be resumed elsewhere. The client then asks for a new one, but may keep
-    /// this zxid in its connect request.
-    read_only_zxid: Zxid,
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
     has_dropped_reply: bool,
@@ -122,16 +139,17 @@ impl ConnectionChecker {
         // Until its credentials are answered, the client is still in the handshake. It may wait
         // there for the requested session timeout, or for 5 s if that is longer.
         if self.unanswered_auths > 0 {
-            return self.requested_timeout.max(MIN_HANDSHAKE_ALLOWANCE);
+            return self.timing.requested_timeout.max(MIN_HANDSHAKE_ALLOWANCE);
         }
         // ZooKeeper's usual read timeout.
-        self.timeout * 2 / 3
+        self.timing.negotiated_timeout * 2 / 3
     }
 
-    /// Returns whether the client may still be restoring or setting watches.
-    fn is_busy(&self, now: Instant) -> bool {
+    /// The checker cannot see whether the client has more watches to restore or set. It assumes so
+    /// unless the connection is idle.
+    fn may_be_restoring_watches(&self, now: Instant) -> bool {
         // The client may yet react to a read at this very instant, by setting a watch.
-        let has_just_read = self.read_at == now;
+        let has_just_read = self.timing.last_read_at == now;
         !self.in_flight.is_empty() || self.unanswered_auths > 0 || !self.partial_request.is_empty() || has_just_read
     }
 
@@ -149,11 +167,12 @@ impl ConnectionChecker {
     /// Checks that a process presents all its earlier credentials before any application request.
     /// Servers keep credentials per connection, so an earlier request could fail with `NoAuth`.
     fn check_and_record_credentials(&self, clients: &mut ClientRecords) -> Result<(), Violation> {
-        if self.has_sent_application_request && !self.required_credentials.is_subset(&self.credentials) {
+        let Credentials { required, presented } = &self.credentials;
+        if self.has_sent_application_request && !required.is_subset(presented) {
             return Err(self.violation("writes a request before all of its credentials"));
         }
-        if !self.credentials.is_empty() {
-            clients.credentials.entry(self.process).or_default().extend(self.credentials.iter().cloned());
+        if !presented.is_empty() {
+            clients.credentials.entry(self.process).or_default().extend(presented.iter().cloned());
         }
         Ok(())
     }
@@ -182,7 +201,7 @@ struct ClientRecords {
     /// The credentials that each process has ever presented.
     credentials: BTreeMap<u32, BTreeSet<Bytes>>,
     /// The last transaction that each process has seen on read-only servers.
-    read_only_zxid: BTreeMap<u32, Zxid>,
+    last_read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
     /// The zxid in a process's `setWatches`, if its connection broke while it was restoring
@@ -246,7 +265,7 @@ impl WireChecker {
             return Ok(());
         }
         connection.partial_reply.extend_from_slice(bytes);
-        connection.read_at = recorder.now;
+        connection.timing.last_read_at = recorder.now;
         while let Some(frame) =
             split_frame(&mut connection.partial_reply, MAX_FRAME_BYTES).map_err(|error| connection.violation(error))?
         {
@@ -255,10 +274,14 @@ impl WireChecker {
             let Stage::Open(session) = &connection.stage else { continue };
             if !was_open {
                 // This frame was the connect response. The connect request counts as a heartbeat.
-                heartbeats.connected(*session, connection.timeout, connection.connect_requested_at);
+                heartbeats.connected(
+                    *session,
+                    connection.timing.negotiated_timeout,
+                    connection.timing.connect_requested_at,
+                );
             }
             if connection.is_read_only {
-                clients.read_only_zxid.insert(connection.process, clients.last_reply_zxid_of(*session));
+                clients.last_read_only_zxid.insert(connection.process, clients.last_reply_zxid_of(*session));
             }
         }
         Ok(())
@@ -266,12 +289,11 @@ impl WireChecker {
 
     /// Records that a process has opened a connection.
     pub(crate) fn open(&mut self, id: u32, process: u32) {
-        let read_only_zxid = self.clients.read_only_zxid.get(&process).copied().unwrap_or_default();
-        let required_credentials = self.clients.credentials.get(&process).cloned().unwrap_or_default();
-        self.connections.insert(
-            id,
-            ConnectionChecker { id, process, read_only_zxid, required_credentials, ..ConnectionChecker::default() },
-        );
+        let mut connection = ConnectionChecker { id, process, ..ConnectionChecker::default() };
+        connection.zxids.earlier_read_only =
+            self.clients.last_read_only_zxid.get(&process).copied().unwrap_or_default();
+        connection.credentials.required = self.clients.credentials.get(&process).cloned().unwrap_or_default();
+        self.connections.insert(id, connection);
     }
 
     /// Records that a client has closed a connection, or has seen that it is lost.
@@ -283,11 +305,10 @@ impl WireChecker {
             self.clients.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {
-            // The checker cannot see whether the client had more watches to restore. It assumes so
-            // if the connection was busy or `setWatches` was throttled. The next connection may
-            // then restore watches from the same zxid.
-            if connection.is_busy(now) || self.clients.throttled_set_watches.contains(&connection.process) {
-                self.clients.interrupted_set_watches.insert(connection.process, connection.min_set_watches_zxid);
+            let was_throttled = self.was_set_watches_throttled(connection.process);
+            if connection.may_be_restoring_watches(now) || was_throttled {
+                // The next connection may restore watches from the same zxid.
+                self.clients.interrupted_set_watches.insert(connection.process, connection.zxids.min_set_watches);
             } else {
                 self.clients.interrupted_set_watches.remove(&connection.process);
             }
@@ -303,7 +324,7 @@ impl WireChecker {
 
     /// Checks that no client stays connected to a server that has been silent for too long.
     ///
-    /// A process is exempt if it was paused after its last read: `was_paused(process, read_at)`.
+    /// A process is exempt if it was paused after its last read: `was_paused(process, since)`.
     pub(crate) fn check_silence(
         &self,
         now: Instant,
@@ -314,8 +335,8 @@ impl WireChecker {
             let limit = connection.allowed_silence() * 11 / 10 + Duration::from_millis(100);
             let is_open = matches!(connection.stage, Stage::Open(_));
             is_open
-                && now.saturating_since(connection.read_at) > limit
-                && !was_paused(connection.process, connection.read_at)
+                && now.saturating_since(connection.timing.last_read_at) > limit
+                && !was_paused(connection.process, connection.timing.last_read_at)
         };
         match self.connections.iter().find(|(_, connection)| is_overdue(connection)) {
             None => Ok(()),
@@ -323,7 +344,7 @@ impl WireChecker {
                 "silence",
                 format!(
                     "client P{} has heard nothing on C{id} since {:?}, and keeps it",
-                    connection.process, connection.read_at
+                    connection.process, connection.timing.last_read_at
                 ),
             )),
         }
@@ -343,7 +364,7 @@ impl WireChecker {
         self.clients.throttled_set_watches.contains(&process)
     }
 
-    /// Records that bytes have reached a server.
+    /// Records that bytes have reached a server. Any bytes count as a heartbeat of the session.
     pub(crate) fn record_heartbeat(&mut self, id: u32, server: usize, now: Instant) {
         if let Some(ConnectionChecker { stage: Stage::Open(session), .. }) = self.connections.get(&id) {
             self.heartbeats.record_heartbeat(*session, server, now);

@@ -84,11 +84,11 @@ impl ConnectionChecker {
         // This set lists the clients whose `setWatches` was throttled on their latest connection.
         // On this new connection, the client restores its watches anew.
         clients.throttled_set_watches.remove(&self.process);
-        self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
+        self.timing.negotiated_timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
             // A new session starts from the zxid in its connect request. That is nonzero if the
             // client comes from a local session on a read-only server.
-            clients.last_reply_zxid.insert(session, self.connect_request_zxid);
+            clients.last_reply_zxid.insert(session, self.zxids.claimed);
         }
         Ok(())
     }

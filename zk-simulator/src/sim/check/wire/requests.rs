@@ -51,13 +51,13 @@ impl ConnectionChecker {
         let claimed = request.last_zxid_seen;
         recorder.trace_line(|| format!("{self} > connect request {session}, seen {claimed}"));
         self.stage = Stage::Connecting(session);
-        self.connect_request_zxid = claimed;
-        self.connect_requested_at = recorder.now;
-        self.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+        self.zxids.claimed = claimed;
+        self.timing.connect_requested_at = recorder.now;
+        self.timing.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
         // After a reconnect, the client normally restores watches from `claimed`. If a disconnect
         // interrupted the previous `setWatches`, the client may use that one's older zxid again.
         let interrupted_set_watches = clients.interrupted_set_watches.get(&self.process).copied();
-        self.min_set_watches_zxid = interrupted_set_watches.unwrap_or(claimed).min(claimed);
+        self.zxids.min_set_watches = interrupted_set_watches.unwrap_or(claimed).min(claimed);
         self.check_last_zxid_seen(session, claimed, clients)
     }
 
@@ -72,8 +72,7 @@ impl ConnectionChecker {
     ) -> Result<(), Violation> {
         // A session that began on a read-only server is local to that server. On another server,
         // the client asks for a new session (id 0), but may keep the zxid that it has seen.
-        // `read_only_zxid` is the last zxid that this client has seen on a read-only server.
-        let follows_local_session = session == SessionId(0) && claimed == self.read_only_zxid;
+        let follows_local_session = session == SessionId(0) && claimed == self.zxids.earlier_read_only;
         let received = clients.last_reply_zxid_of(session);
         if claimed != received && !follows_local_session {
             return Err(
@@ -107,7 +106,7 @@ impl ConnectionChecker {
             (OpCode::Auth, AUTH_XID) => {
                 self.unanswered_auths += 1;
                 // The caller checks that known credentials precede all application requests.
-                self.credentials.insert(body);
+                self.credentials.presented.insert(body);
                 return Ok(());
             }
             (OpCode::SetWatches | OpCode::SetWatches2, SET_WATCHES_XID) => {
@@ -136,13 +135,13 @@ impl ConnectionChecker {
     /// application's first request. Later, the client also uses `setWatches` for single watches,
     /// with zxids such as a node's `pzxid`, which can be arbitrarily old.
     fn check_set_watches(&self, since: Zxid, last_reply_zxid: Zxid) -> Result<(), Violation> {
-        let received = last_reply_zxid.max(self.connect_request_zxid);
+        let received = last_reply_zxid.max(self.zxids.claimed);
         if since > received {
             return Err(self.violation(format!("sets watches again from {since}, the replies showed {received}")));
         }
-        if !self.has_sent_application_request && since < self.min_set_watches_zxid {
+        if !self.has_sent_application_request && since < self.zxids.min_set_watches {
             return Err(
-                self.violation(format!("sets watches again from {since}, it knew {}", self.min_set_watches_zxid))
+                self.violation(format!("sets watches again from {since}, it knew {}", self.zxids.min_set_watches))
             );
         }
         Ok(())

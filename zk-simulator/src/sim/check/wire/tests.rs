@@ -2,7 +2,7 @@
 //!
 //! The checker sees the bytes that a client writes and reads, and compares them with the committed
 //! history (`Oracle`). Unless a test sets a history, only `/` exists, with an all-zero `Stat`, and
-//! it never changes. A read only has to show the node as of the reply's zxid; no transaction needs
+//! it never changes. A read must merely show the node as of the reply's zxid; no transaction needs
 //! to have that zxid. So a read of `/` agrees with this history at any zxid that a test picks.
 
 use std::time::Duration;
@@ -74,13 +74,7 @@ impl Harness {
         harness
     }
 
-    /// Advances the clock, and resumes the session on a new connection. Any delay above zero would
-    /// do.
-    ///
-    /// If the old connection was busy, the checker assumes that the client was still restoring
-    /// watches, and allows the old zxid in the next `setWatches`. A connection is busy if a request
-    /// is unanswered, but also at the very instant of a read, to which the client may yet react.
-    /// The delay rules out the second case.
+    /// Advances the clock, and resumes the session on a new connection.
     fn reconnect_later(&mut self, seen: i64) {
         self.now = self.now + Duration::from_secs(1);
         self.send_connect_request(SESSION, seen).unwrap();
@@ -181,6 +175,8 @@ fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
     harness.get(2).unwrap();
     harness.reply(2, Zxid(7)).unwrap();
 
+    // The delay matters. At the very instant of a read, the client may yet react to it, so the
+    // checker would assume that it was still restoring watches, and allow the old zxid.
     harness.reconnect_later(7);
 
     // The restored watches have reported all changes up to 7. Starting at 5 could repeat events.

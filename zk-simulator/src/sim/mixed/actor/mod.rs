@@ -103,7 +103,7 @@ impl Actor {
                 self.process.count("leave by dropping");
                 // Ends this task and the one that polls the watches, which drops their handles. The
                 // client must close by itself once its last handle is dropped.
-                self.watch_set.borrow_mut().ask_to_close();
+                self.watch_set.borrow_mut().stop_polling();
                 ControlFlow::Break(())
             }
             _ => {
