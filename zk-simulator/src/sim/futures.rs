@@ -17,6 +17,17 @@ pub(super) async fn cancel_on<T>(future: impl Future<Output = T>, stop: impl Fut
     .await
 }
 
+/// Like [`cancel_on`], but polls `stop` first. So it returns `None` if both are ready.
+pub(super) async fn unless_stopped<T>(stop: impl Future, future: impl Future<Output = T>) -> Option<T> {
+    let mut stop = pin!(stop);
+    let mut future = pin!(future);
+    poll_fn(|cx| match stop.as_mut().poll(cx) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => future.as_mut().poll(cx).map(Some),
+    })
+    .await
+}
+
 /// Waits for a future, and drops it when the run reaches a phase.
 pub(super) fn until_phase<T>(
     process: &Process,

@@ -62,7 +62,7 @@ impl Worker<Deletions> {
             }
         };
         // Repeats `delete`, with random pauses, until the faults or the client have ended.
-        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 4_000 }, delete).await {
+        if let Err(ClientEnded) = self.repeat_until_faults_end(Pause { max_ms: 4_000 }, delete).await {
             return;
         }
         // The faults have ended, but writers may still be finishing their last edits.
@@ -94,7 +94,7 @@ impl Worker<Deletions> {
         });
         self.expect(self.oracle(|oracle| check_deleted(oracle, tree, since, count)));
         // If the root exists now, a writer has already created it again.
-        self.count_if(self.czxid_of(tree).is_some(), "made anew since");
+        self.count_if(self.committed_tree_has(tree), "made anew since");
         true
     }
 }

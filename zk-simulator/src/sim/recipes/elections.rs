@@ -236,8 +236,7 @@ struct Campaign {
 impl Worker<Participants> {
     /// Observes random elections while faults happen, and then all elections until the run ends.
     async fn run_observer(self) {
-        // `is_active` holds until the faults or the client have ended.
-        while self.is_active() {
+        while self.may_start_work() {
             let observation = self.observe(self.below(ELECTIONS.len()));
             // `now` returns what the observer currently knows about the leader.
             let mut last_seen = observation.now();
@@ -276,7 +275,7 @@ impl Worker<Participants> {
     /// run ends, so that `check_at_rest` has candidates to check.
     async fn run_candidate(self) {
         self.create_empty_nodes(&ELECTIONS.map(|election| election.guarded)).await;
-        while self.is_active() {
+        while self.may_start_work() {
             let campaign = self.campaign();
             match self.below(6) {
                 0 => self.lead_and_cancel(&campaign).await,
@@ -301,10 +300,9 @@ impl Worker<Participants> {
         let Election { path, layouts, .. } = ELECTIONS[election];
         let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
         // Every second client uses fast handover, so that both kinds contend with each other.
-        // `number()` identifies the process.
-        let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
+        let latch = if self.process_number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
-        let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
+        let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.process_number()).as_bytes());
         Campaign { election, on_suspend, candidate: latch.campaign(), scope: self.call_scope(&[path]) }
     }
 
@@ -360,7 +358,7 @@ impl Worker<Participants> {
                 }
                 // The token must be the `czxid` of the leader's node. `None` means that the node is
                 // already deleted.
-                let Some(czxid) = self.czxid_of(term.path()) else { return };
+                let Some(czxid) = self.committed_czxid(term.path()) else { return };
                 if u64::try_from(czxid.0) != Ok(term.fencing_token().0) {
                     violation("the token is not that of the node");
                 }

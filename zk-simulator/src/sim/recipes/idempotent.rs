@@ -53,7 +53,7 @@ impl Worker<IdempotentWrites> {
         let write_next = async || {
             nodes += 1;
             // The path consists of the numbers of the process, of its task, and of the task's node.
-            self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
+            self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.process_number())).await;
         };
         self.repeat_then_idle(Pause { max_ms: 500 }, write_next).await;
     }
@@ -61,8 +61,7 @@ impl Worker<IdempotentWrites> {
     async fn write_until_error(&self, path: &str) {
         // `None` while the node does not exist.
         let mut stat: Option<Stat> = None;
-        // `is_active` holds until the simulator stops injecting faults, or the client ends.
-        while self.is_active() {
+        while self.may_start_work() {
             let step = match (stat, self.below(3)) {
                 (None, _) => Step::Create,
                 (Some(_), 0) => Step::Set,

@@ -42,6 +42,7 @@ macro_rules! workload {
 mod barriers;
 mod caches;
 mod contention;
+mod counter;
 mod deletions;
 mod elections;
 mod idempotent;

@@ -23,18 +23,19 @@ use zk_proto::{
     recipes::{KeptState, LockStatus, Partition, PartitionEnd, Partitioner, Share},
 };
 
+use super::counter;
 use super::registry::{AssumedHolds, Entry, Registry};
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
-use crate::sim::futures::{cancel_on, until_phase};
+use crate::sim::futures::{unless_stopped, until_phase};
 use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload, report::ensure};
 
 const PATH: &str = "/shared";
 
 const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 
-/// The holder of a partition writes its fencing token to the node with the same index. `script`
-/// checks that the tokens never decrease.
+/// The holder of `PARTITIONS[i]` writes its fencing token to `GUARDED[i]`. The `script` module
+/// checks that the tokens in these nodes never decrease.
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
@@ -68,7 +69,7 @@ impl Workload for Partitions {
             "lost: SessionOver",
             "lost: Removed",
             "in doubt",
-            "held after all",
+            counter::HELD_AGAIN_AFTER_DOUBT,
             "given back unasked",
             "released",
             "dropped",
@@ -88,7 +89,7 @@ impl Workload for Partitions {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        PartitionScript { set_count: if rng.once_in(4) { 2 } else { 1 }, ..PartitionScript::default() }
+        PartitionScript { partition_set_count: if rng.once_in(4) { 2 } else { 1 }, ..PartitionScript::default() }
             .into_application()
     }
 }
@@ -100,13 +101,14 @@ const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "
 
 /// A membership that has not ended.
 struct Member {
-    /// Unique for each join in the run, whereas an `id` is reused.
+    /// Unique for each join in the run, whereas an `id` is reused. Messages call the member
+    /// "share 7" after this number.
     number: u64,
     id: String,
     /// An index into [`PARTITION_SETS`].
     set: usize,
     /// The recipe's handle, which yields the partitions that are assigned to the member.
-    share: Share,
+    handle: Share,
 }
 
 #[derive(PartialEq, Eq)]
@@ -120,7 +122,7 @@ struct Assignment {
 #[derive(Default)]
 struct PartitionScript {
     /// How many different sets of partitions are in use: 2 if members disagree, otherwise 1.
-    set_count: usize,
+    partition_set_count: usize,
     join_count: Cell<u64>,
     /// A `Registry` lists a value until the worker drops the `Entry` that `add` has returned.
     members: Registry<Member>,
@@ -134,7 +136,7 @@ impl Script for PartitionScript {
     const CHECK: &'static str = "partitions";
 
     fn start(worker: Worker<Self>) {
-        let set = worker.below(worker.shared.set_count);
+        let set = worker.below(worker.shared.partition_set_count);
         let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set]).expect("the path is valid");
         let rebalance_delay = worker.millis(0, 1_500);
         let partitioner = partitioner.settle(rebalance_delay);
@@ -155,13 +157,13 @@ impl Script for PartitionScript {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let of_live_clients = self.members.of_live_clients();
         // `Present` means that the member believes it has its node in the group.
-        let has_node = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
+        let has_node = |member: &&Member| matches!(member.handle.membership().state(), KeptState::Present(_));
         let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(has_node).collect();
         of_live_clients.iter().try_for_each(|member| check_member(member, &active))?;
         let member_nodes = oracle.children(&format!("{PATH}/members")).count();
         ensure(member_nodes == active.len(), Self::CHECK, || format!("{} think that they are members", active.len()))?;
         self.check_holders(oracle, &active)?;
-        self.check_shares_are_even(&active)
+        self.check_partition_counts_are_even(&active)
     }
 }
 
@@ -192,15 +194,15 @@ impl PartitionScript {
 
     /// In a run with one set, the members' numbers of partitions must differ by one at most. With
     /// two sets, members compete for the common partitions, so the result may be uneven.
-    fn check_shares_are_even(&self, active: &[&Member]) -> Result<(), Violation> {
-        if self.set_count > 1 {
+    fn check_partition_counts_are_even(&self, active: &[&Member]) -> Result<(), Violation> {
+        if self.partition_set_count > 1 {
             return Ok(());
         }
         let assigned = self.assigned.all();
-        let size = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
-        let sizes: Vec<usize> = active.iter().map(size).collect();
-        let is_even = sizes.iter().all(|one| sizes.iter().all(|other| one.abs_diff(*other) <= 1));
-        ensure(is_even, Self::CHECK, || format!("the shares are {sizes:?}"))
+        let count = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
+        let counts: Vec<usize> = active.iter().map(count).collect();
+        let is_even = counts.iter().all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1));
+        ensure(is_even, Self::CHECK, || format!("the shares are {counts:?}"))
     }
 }
 
@@ -213,8 +215,8 @@ fn lists_exactly(reported: &[Arc<str>], members: &[&Member]) -> bool {
 
 /// Checks at rest that a member knows all members that have a node.
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
-    let state = member.share.state();
-    let membership = member.share.membership().state();
+    let state = member.handle.state();
+    let membership = member.handle.membership().state();
     let (agreeing, dissenting): (Vec<&Member>, Vec<&Member>) =
         active.iter().copied().partition(|other| other.set == member.set);
     // `refusal` is a server error that the recipe still reports. `due` lists the partitions that
@@ -234,12 +236,11 @@ impl Worker<PartitionScript> {
     /// Joins and leaves again and again, mostly with the same id.
     async fn join_and_leave(self, partitioner: Partitioner, set: usize, task: usize) {
         self.create_empty_nodes(&GUARDED).await;
-        // `is_active` holds while faults are being injected and this worker's client has not ended.
-        while self.is_active() {
+        while self.may_start_work() {
             if let Some(member) = self.join(&partitioner, set, task) {
                 // Work as a member for a random time.
                 _ = self.timeout_up_to_ms(15_000, self.accept_partitions(&member)).await;
-                let is_blocked = matches!(member.share.membership().state(), KeptState::Blocked { .. });
+                let is_blocked = matches!(member.handle.membership().state(), KeptState::Blocked { .. });
                 if self.have_faults_ended() {
                     // Stay in the group until the run ends, so that `check_at_rest` finds a stable
                     // assignment.
@@ -249,10 +250,10 @@ impl Worker<PartitionScript> {
                     return self.wait_for_shutdown().await;
                 }
                 self.count_if(is_blocked, "blocked");
-                let share = member.into_value().share;
+                let handle = member.into_value().handle;
                 // The simulator injects quotas and ACLs. One at or below `PATH` may make `leave`
                 // fail without failing the run.
-                self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
+                self.release(&[PATH], handle, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 break;
@@ -262,7 +263,7 @@ impl Worker<PartitionScript> {
     }
 
     fn count_member_at_rest(&self, member: &Member) {
-        let state = member.share.state();
+        let state = member.handle.state();
         self.count("member at rest");
         self.count_if(!state.dissenters.is_empty(), "dissent at rest");
         self.count_if(state.members.len() > PARTITION_SETS[member.set].len(), "more members than partitions");
@@ -272,9 +273,9 @@ impl Worker<PartitionScript> {
     /// consists of the process number and `task`, the worker's index in its process.
     fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
         let is_common = self.once_in(5);
-        let id = if is_common { COMMON_ID.to_string() } else { format!("host-{}-{task}", self.number()) };
-        let share = match partitioner.join(&id) {
-            Ok(share) => share,
+        let id = if is_common { COMMON_ID.to_string() } else { format!("host-{}-{task}", self.process_number()) };
+        let handle = match partitioner.join(&id) {
+            Ok(handle) => handle,
             Err(error) => {
                 // The tasks of one process share a partitioner, which refuses an id that it already
                 // uses. Only a duplicate in another process becomes `Blocked`.
@@ -287,12 +288,12 @@ impl Worker<PartitionScript> {
         let number = self.shared.join_count.get() + 1;
         self.shared.join_count.set(number);
         self.note(|| format!("joins as {id}, share {number}"));
-        Some(self.shared.members.add(self, Member { number, id, set, share }))
+        Some(self.shared.members.add(self, Member { number, id, set, handle }))
     }
 
     /// Starts a task for each partition that is assigned.
     async fn accept_partitions(&self, member: &Member) {
-        while let Ok(partition) = member.share.next().await {
+        while let Ok(partition) = member.handle.next().await {
             self.spawn(self.clone().hold(member.number, partition));
             // Imitate a busy program: a partition may be lost or reassigned before it is accepted.
             let is_slow = !self.have_faults_ended() && self.once_in(4);
@@ -366,10 +367,7 @@ impl Worker<PartitionScript> {
             }
         }
         // The faults have ended. Stop interfering, and keep the partition for `check_at_rest`.
-        let mut end = None;
-        // Waits for the run or the assignment to end. `end` stays `None` if the run ends first.
-        cancel_on(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
-        end
+        unless_stopped(self.reached(Phase::Leaving), partition.ended()).await
     }
 
     async fn delete_random_member(&self) {
@@ -382,6 +380,6 @@ impl Worker<PartitionScript> {
 
     fn count_status_change(&self, previous: LockStatus, status: LockStatus) {
         self.count_if(previous == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
-        self.count_if(previous != LockStatus::Held && status == LockStatus::Held, "held after all");
+        self.count_if(previous != LockStatus::Held && status == LockStatus::Held, counter::HELD_AGAIN_AFTER_DOUBT);
     }
 }

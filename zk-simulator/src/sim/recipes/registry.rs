@@ -62,7 +62,7 @@ impl<T> Entry<T> {
 
     /// Returns a failure of the check named `check`. Its message has the owner's process number.
     pub(super) fn violation(&self, check: &'static str, what: String) -> Violation {
-        Violation::new(check, format!("client P{} {what}", self.task.number()))
+        Violation::new(check, format!("client P{} {what}", self.task.process_number()))
     }
 }
 

@@ -23,7 +23,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
-use super::views::was_swap_valid;
+use super::views::{Subscriber, was_swap_valid};
 use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
@@ -78,7 +78,7 @@ workload! {
 }
 
 /// One version of the test configuration. Each of its [`setting_count`] settings contains both
-/// fields, so that a mix of two releases is detected.
+/// fields, so that a mix of two releases is detected. It is unrelated to a node's `Stat::version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     /// Unique for each call that publishes.
@@ -161,12 +161,12 @@ impl Publications {
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
         let Some(reported_at) = self.not_applied.borrow().get(&version.publication).copied() else { return Ok(()) };
-        // The recipe sets the pointer with an expected `Stat::version`. Once the pointer's version
-        // has changed, a delayed write must fail, so the recipe reports it as not applied. But a
-        // recreated node starts again at version 0, so this sequence is allowed:
+        // The recipe sets the pointer with an expected `Stat::version`. Once that has changed, a
+        // delayed write must fail, so the recipe reports it as not applied. But a recreated node
+        // starts again at 0, so this sequence is allowed:
         //
         // 1. A stalled server holds back the write, and the call reports a failure.
-        // 2. The pointer is deleted and recreated, and has the expected version again.
+        // 2. The pointer is deleted and recreated, and has the expected `Stat::version` again.
         // 3. The write finally arrives, and succeeds.
         //
         // Step 2 shows as a creation zxid between the report (step 1) and the write (step 3).
@@ -212,16 +212,18 @@ impl Worker<Publications> {
 
     /// Subscribes to the current release, checks some views, and starts over.
     async fn run_subscriber(self) {
-        // A worker is active until the faults end, or its client does.
-        while self.is_active() {
+        while self.may_start_work() {
             let followed = self.releases().follow().expect("the path is valid");
-            let changed = async |previous: &_| followed.changed(previous).await;
             // The scope says where an injected ACL or quota may explain an error.
             let scope = self.call_scope(&[PATH]);
-            // `expect` fails the run if it gets a violation.
-            let check = |previous: &_, seen: &_| self.expect(self.check_view(&scope, previous, seen));
-            // Passes each new view to `check`. After the faults, waits until `is_newest` holds.
-            self.follow_views(&scope, MAX_VIEWS, || followed.current(), changed, check, is_newest).await;
+            let subscriber = Subscriber {
+                current: || followed.current(),
+                changed: async |previous| followed.changed(previous).await,
+                // `expect` fails the run if it gets a violation.
+                check_change: |previous, seen| self.expect(self.check_view(&scope, previous, seen)),
+                is_newest,
+            };
+            self.follow_views(&scope, MAX_VIEWS, subscriber).await;
         }
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
@@ -241,8 +243,8 @@ impl Worker<Publications> {
         // `set_by` is the zxid of the write to the pointer that the view reflects.
         let Some(set_by) = seen.set_by() else {
             self.count("seen absent");
-            let is_empty = seen.value().is_none() && seen.rejected().is_none();
-            return if is_empty { Ok(()) } else { violation("something of nothing") };
+            let has_content_without_pointer = seen.value().is_some() || seen.rejected().is_some();
+            return if has_content_without_pointer { violation("something of nothing") } else { Ok(()) };
         };
         // Reads never go backwards, even across sessions.
         if previous.set_by().is_some_and(|previous| set_by < previous) {
@@ -281,7 +283,7 @@ impl Worker<Publications> {
     async fn run_publisher(self) {
         let followed = self.releases().follow().expect("the path is valid");
         let random_call = async || self.make_random_call(&followed).await;
-        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 2_000 }, random_call).await {
+        if let Err(ClientEnded) = self.repeat_until_faults_end(Pause { max_ms: 2_000 }, random_call).await {
             return;
         }
         drop(followed);

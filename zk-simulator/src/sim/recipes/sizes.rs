@@ -22,6 +22,7 @@ use zk_proto::{
     request::{Create2, Op, OpResult},
 };
 
+use super::registry::Registry;
 use super::script::{Script, Worker};
 use crate::sim::futures::{now_or_never, until_phase};
 use crate::sim::workload::LateWrites;
@@ -65,7 +66,7 @@ impl Workload for Sizes {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        Nodes { sizes: draw_sizes(&mut rng) }.into_application()
+        Nodes { sizes: draw_sizes(&mut rng), creators: Registry::default() }.into_application()
     }
 }
 
@@ -96,6 +97,8 @@ fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
 struct Nodes {
     /// The initial size in bytes of each child of `ROOT`. `path` turns an index into its path.
     sizes: Vec<usize>,
+    /// Has an entry while a process creates missing nodes. Killing the process removes it.
+    creators: Registry<()>,
 }
 
 impl Script for Nodes {
@@ -139,6 +142,13 @@ fn path(node: usize) -> String {
     format!("{ROOT}/{node:03}")
 }
 
+#[derive(Clone, Copy)]
+enum Activity {
+    Walk,
+    Cache,
+    ReadAndWrite,
+}
+
 struct BatchedWrite {
     /// Unique in the run.
     data: String,
@@ -149,24 +159,21 @@ struct BatchedWrite {
 impl Worker<Nodes> {
     async fn work(self) {
         for step in 0..STEPS {
-            // A worker is active until the faults end, or its client does.
-            if self.sleep_up_to_ms(10_000).await.is_err() || !self.is_active() {
+            if self.sleep_up_to_ms(10_000).await.is_err() || !self.may_start_work() {
                 break;
             }
             // If this guard still exists at the final check, the run reports a hang with this
             // label.
             let _hang_guard = self.detect_hang(format!("step {step}"));
             self.create_missing_nodes().await;
-            let activity = self.below(4);
-            // The nodes with large ACLs are created once, in place of the activity just drawn.
-            if step == 0 && has_many_identities(&self.process) {
-                self.create_with_large_acls().await;
-            } else {
-                match activity {
-                    0 => self.walk().await,
-                    1 => self.cache().await,
-                    _ => self.read_and_write().await,
-                }
+            let activity =
+                self.choose(&[Activity::Walk, Activity::Cache, Activity::ReadAndWrite, Activity::ReadAndWrite]);
+            match activity {
+                // The nodes with large ACLs are created once, whatever was drawn.
+                _ if step == 0 && has_many_identities(&self.process) => self.create_with_large_acls().await,
+                Activity::Walk => self.walk().await,
+                Activity::Cache => self.cache().await,
+                Activity::ReadAndWrite => self.read_and_write().await,
             }
             self.write_batched(step).await;
         }
@@ -174,21 +181,17 @@ impl Worker<Nodes> {
         self.wait_for_shutdown().await;
     }
 
-    /// Fills `ROOT` with the nodes that the committed tree lacks. `czxid_of` looks at that tree
-    /// directly, without a request.
+    /// Fills `ROOT` with the nodes that the committed tree lacks.
     async fn create_missing_nodes(&self) {
         // Only one process does this at a time. The creates of a second one would fail, but still
         // transfer all their data.
-        //
-        // `LABEL` serves as the lock. While `_hang_guard` exists, all processes see the label in
-        // `pending_calls`.
-        const LABEL: &str = "to fill";
-        if self.pending_calls.all().iter().any(|call| call.value == LABEL) {
+        if !self.shared.creators.all().is_empty() {
             return;
         }
-        let _hang_guard = self.detect_hang(LABEL);
+        let _creating = self.shared.creators.add(self, ());
+        let _hang_guard = self.detect_hang("to fill");
         let nodes = self.shared.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
-        let is_missing = |path: &str| self.czxid_of(path).is_none();
+        let is_missing = |path: &str| !self.committed_tree_has(path);
         let missing = [(ROOT.to_owned(), 0)].into_iter().chain(nodes).filter(|(path, _)| is_missing(path));
         let ops: Vec<_> = missing.map(|(path, size)| Op::create(path, DATA.slice(..size))).collect();
         let mut writes = BulkWrites::new(&self.client, ops);
@@ -212,7 +215,7 @@ impl Worker<Nodes> {
     /// in between.
     async fn write_batched(&self, step: usize) {
         // Each process writes its own node, named after its process number.
-        let node = format!("/batched-{}", self.number());
+        let node = format!("/batched-{}", self.process_number());
         let batcher = WriteBatcher::new(&self.client);
         _ = batcher.write(Op::create(&node, b"")).await;
         let mut writes = Vec::new();
@@ -222,7 +225,8 @@ impl Worker<Nodes> {
             let path = if self.once_in(5) { "/missing" } else { &node };
             // `None` accepts any version.
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
-            // The first poll queues the write. It is ready at once only if it has failed.
+            // The first poll queues the write. It is ready at once only if it has failed. That ends
+            // this round: the writes queued so far are dropped, and go unchecked.
             if now_or_never(write.as_mut()).is_some() {
                 return;
             }

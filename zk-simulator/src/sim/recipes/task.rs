@@ -97,6 +97,13 @@ pub(super) struct Pause {
 /// The error of a sleep: the client has ended, and its timers with it.
 pub(super) struct ClientEnded;
 
+impl Task {
+    /// Returns the number of the task's process. All tasks of a process share it.
+    pub(super) fn process_number(&self) -> u32 {
+        self.process.number()
+    }
+}
+
 /// # Time
 impl Task {
     /// Returns whether the client has ended, so that it gets no other session.
@@ -107,7 +114,7 @@ impl Task {
 
     /// Returns whether the client may begin new work: the run still injects faults
     /// (`Phase::Trouble`), and the client has not ended.
-    pub(super) fn is_active(&self) -> bool {
+    pub(super) fn may_start_work(&self) -> bool {
         !self.have_faults_ended() && !self.has_client_ended()
     }
 
@@ -140,21 +147,21 @@ impl Task {
         self.reached(Phase::Leaving).await;
     }
 
-    pub(super) async fn repeat_while_active(
+    pub(super) async fn repeat_until_faults_end(
         &self,
         pause: Pause,
         mut round: impl AsyncFnMut(),
     ) -> Result<(), ClientEnded> {
-        while self.is_active() {
+        while self.may_start_work() {
             round().await;
             self.sleep_up_to_ms(pause.max_ms).await?;
         }
         Ok(())
     }
 
-    /// Repeats `round` while the client is active, and then keeps a live client until the run ends.
+    /// Repeats `round` until faults end, and then keeps a live client open until the run ends.
     pub(super) async fn repeat_then_idle(&self, pause: Pause, round: impl AsyncFnMut()) {
-        if self.repeat_while_active(pause, round).await.is_ok() {
+        if self.repeat_until_faults_end(pause, round).await.is_ok() {
             self.wait_for_shutdown().await;
         }
     }
@@ -251,8 +258,13 @@ impl Task {
         self.oracle(Oracle::last)
     }
 
+    /// Returns whether a node exists, without a request.
+    pub(super) fn committed_tree_has(&self, path: &str) -> bool {
+        self.oracle(|oracle| oracle.node(path).is_some())
+    }
+
     /// Looks a node up in the committed tree, without a request. Returns `None` if it is absent.
-    pub(super) fn czxid_of(&self, path: &str) -> Option<Zxid> {
+    pub(super) fn committed_czxid(&self, path: &str) -> Option<Zxid> {
         self.oracle(|oracle| oracle.node(path).map(|node| node.czxid))
     }
 

@@ -186,12 +186,12 @@ impl Worker<Holders> {
     /// calls. After that, it must obtain the lease once. In the last phase, it ends.
     async fn use_lease(self, path: &'static str, clock: SkewedClock) {
         // The holder's name has the process number.
-        let name = format!("P{}", self.number());
+        let name = format!("P{}", self.process_number());
         let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
         let random_call = async || self.make_random_call(&lease, path, &clock).await;
         // Makes calls, with random pauses, until the faults end or the client does.
-        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 3_000 }, random_call).await {
+        if let Err(ClientEnded) = self.repeat_until_faults_end(Pause { max_ms: 3_000 }, random_call).await {
             return;
         }
         self.obtain_after_faults(&lease, path, &clock).await;
@@ -243,7 +243,7 @@ impl Worker<Holders> {
     /// Tries to obtain or renew the lease for a random duration. Returns whether it succeeded.
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) -> bool {
         let duration = self.millis(0, 8_000);
-        let key = (path, self.number());
+        let key = (path, self.process_number());
         let assumed_leases = &self.shared.assumed_leases;
         clock.time.update(self);
         // A renewal that shortens the lease takes effect before its reply arrives, so stop relying
@@ -293,7 +293,7 @@ impl Worker<Holders> {
 
     /// Removes this process's entry from `assumed_leases`. Returns whether there was one.
     fn forget_assumed_lease(&self, path: &'static str) -> bool {
-        self.shared.assumed_leases.borrow_mut().remove(&(path, self.number())).is_some()
+        self.shared.assumed_leases.borrow_mut().remove(&(path, self.process_number())).is_some()
     }
 
     /// Deletes nodes of the lease's lock, as an operator might, until the faults end. A client that

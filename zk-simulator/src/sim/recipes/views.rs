@@ -11,28 +11,46 @@ use super::task::{ClientEnded, Task};
 use crate::sim::Oracle;
 use crate::sim::check::exceptions::CallScope;
 
+/// How to get and check the views of one recipe.
+pub(super) struct Subscriber<View, Current, Changed, CheckChange, IsNewest>
+where
+    Current: Fn() -> View,
+    Changed: AsyncFn(&View) -> Result<View, Error>,
+    CheckChange: Fn(&View, &View),
+    IsNewest: Fn(&View, &Oracle) -> bool,
+{
+    /// The recipe's method that returns the view.
+    pub(super) current: Current,
+    /// The recipe's method that waits for the next view.
+    pub(super) changed: Changed,
+    /// Gets the old view and the new one.
+    pub(super) check_change: CheckChange,
+    /// Must eventually hold once the faults have ended.
+    pub(super) is_newest: IsNewest,
+}
+
 impl Task {
-    /// Acts as a subscriber for up to `max_changes` changes.
-    ///
-    /// * `current` and `changed` are the recipe's methods that get the view and wait for the next.
-    /// * `check` verifies each change, given the old view and the new one.
-    /// * `is_newest` must eventually hold if the simulation has stopped injecting faults.
-    /// * `scope` names the recipe's subtrees, where a quota or ACL may justify an error.
+    /// Acts as a subscriber for up to `max_changes` changes. `scope` names the recipe's subtrees,
+    /// where a quota or ACL may justify an error.
     pub(super) async fn follow_views<V>(
         &self,
         scope: &CallScope,
         max_changes: usize,
-        current: impl Fn() -> V,
-        changed: impl AsyncFn(&V) -> Result<V, Error>,
-        check: impl Fn(&V, &V),
-        is_newest: impl Fn(&V, &Oracle) -> bool,
+        subscriber: Subscriber<
+            V,
+            impl Fn() -> V,
+            impl AsyncFn(&V) -> Result<V, Error>,
+            impl Fn(&V, &V),
+            impl Fn(&V, &Oracle) -> bool,
+        >,
     ) {
+        let Subscriber { current, changed, check_change, is_newest } = subscriber;
         let mut previous = current();
         for _ in 0..self.between(1, max_changes) {
             // `unwrap_or_else(Err)` merges the timeout's error with that of `changed`.
             match self.timeout_up_to_ms(3_000, changed(&previous)).await.unwrap_or_else(Err) {
                 Ok(view) => {
-                    check(&previous, &view);
+                    check_change(&previous, &view);
                     previous = view;
                 }
                 // No change has arrived in time, which is allowed.

@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use zk_proto::{
-    SessionId, Zxid, path,
+    SessionId, Zxid,
+    client::Error,
+    path,
     recipes::{DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout},
     session::WatchedEventKind,
 };
@@ -208,6 +210,22 @@ impl Script for BarrierScript {
     }
 }
 
+/// How a call to enter a room has ended.
+enum EnterOutcome {
+    Entered(DoubleBarrierGuard),
+    TimedOut,
+    Failed(Error),
+    Cancelled,
+    /// The call was still waiting at `Phase::Leaving`.
+    RunEnded,
+}
+
+impl From<Result<DoubleBarrierGuard, Error>> for EnterOutcome {
+    fn from(result: Result<DoubleBarrierGuard, Error>) -> Self {
+        result.map_or_else(Self::Failed, Self::Entered)
+    }
+}
+
 impl Worker<BarrierScript> {
     async fn enter_and_leave_repeatedly(self, room_index: usize) {
         let RoomSpec { path, required } = ROOMS[room_index];
@@ -228,39 +246,51 @@ impl Worker<BarrierScript> {
         self.repeat_then_idle(Pause { max_ms: 600 }, visit).await;
     }
 
-    /// Tries to enter a room with a call that is cancelled, has a timeout, or waits without limit.
-    /// Returns `None` if it does not get in, at the latest when the run ends (`Phase::Leaving`).
+    /// Tries to enter a room, and checks the outcome. Returns `None` if it does not get in.
     async fn enter(&self, room_index: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
         let zxid_before = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room_index].path);
-        // Notes the client, the time and the subtree of this call, so that `check_result` can
-        // verify that a server really refused one of its requests.
         let scope = self.call_scope(&[ROOMS[room_index].path]);
-        // `Ok(None)` means that the call has timed out.
-        let entered = match self.below(6) {
+        let outcome = self.make_random_enter_call(barrier).await;
+        drop(entering);
+        match outcome {
+            EnterOutcome::Entered(guard) => {
+                self.check_entered(room_index, &guard, zxid_before);
+                return Some(guard);
+            }
+            EnterOutcome::TimedOut => self.check_withdrawn(room_index, session, zxid_before),
+            // Fails the run, unless the client has ended, or an injected quota or ACL has refused a
+            // request in `scope`.
+            EnterOutcome::Failed(error) => self.check_error(&scope, &error),
+            EnterOutcome::Cancelled => self.count("gave up entering"),
+            EnterOutcome::RunEnded => {}
+        }
+        None
+    }
+
+    /// Makes a call that is cancelled, has a timeout, or waits without limit.
+    async fn make_random_enter_call(&self, barrier: &DoubleBarrier) -> EnterOutcome {
+        match self.below(6) {
             0 => {
                 let call = self.cancel_within_polls(MAX_POLLS, barrier.enter());
-                let result_unless_cancelled = until_phase(self, Phase::Leaving, call).await?;
-                let Some(result) = result_unless_cancelled else {
-                    self.count("gave up entering");
-                    return None;
-                };
-                result.map(Some)
+                match until_phase(self, Phase::Leaving, call).await {
+                    Some(Some(result)) => result.into(),
+                    Some(None) => EnterOutcome::Cancelled,
+                    None => EnterOutcome::RunEnded,
+                }
             }
-            1..=3 => barrier.enter_timeout(self.millis(1, 2_500)).await,
+            1..=3 => match barrier.enter_timeout(self.millis(1, 2_500)).await {
+                Ok(Some(guard)) => EnterOutcome::Entered(guard),
+                Ok(None) => EnterOutcome::TimedOut,
+                Err(error) => EnterOutcome::Failed(error),
+            },
             // If too few members come, the client waits until the end.
-            _ => until_phase(self, Phase::Leaving, barrier.enter()).await?.map(Some),
-        };
-        drop(entering);
-        // Returns `None` on an error. That also fails the run, unless the client has ended or an
-        // injected quota or ACL explains the error.
-        let guard = self.check_result(&scope, entered)?;
-        match &guard {
-            Some(guard) => self.check_entered(room_index, guard, zxid_before),
-            None => self.check_withdrawn(room_index, session, zxid_before),
+            _ => match until_phase(self, Phase::Leaving, barrier.enter()).await {
+                Some(result) => result.into(),
+                None => EnterOutcome::RunEnded,
+            },
         }
-        guard
     }
 
     /// Checks that the member was admitted, and that the room was open at some time since
@@ -271,9 +301,9 @@ impl Worker<BarrierScript> {
         let member = self.shared.rooms.borrow()[room_index].members.get(own_node.as_str()).copied();
         let open_states = self.oracle(|oracle| open_states_since(oracle, path, zxid_before));
         let is_admitted = member.is_some_and(|member| member.is_admitted);
-        self.require(is_admitted && !open_states.is_empty(), || {
-            format!("{own_node} has entered an empty room before its time")
-        });
+        let was_open = !open_states.is_empty();
+        // The message stands for both failures: not admitted, or never open.
+        self.require(is_admitted && was_open, || format!("{own_node} has entered an empty room before its time"));
 
         // The rest only counts which case the run has covered.
         let arrived_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
@@ -323,8 +353,7 @@ impl Worker<BarrierScript> {
                 // True if `leave` has succeeded. `room` is the subtree in which an injected quota
                 // or ACL may explain an error, and `"left"` is the counter for a success.
                 if self.call_and_count(&[room], "left", guard.leave()).await {
-                    // `czxid_of` returns `None` if the committed tree has no such node.
-                    self.require(self.czxid_of(own_node).is_none(), || {
+                    self.require(!self.committed_tree_has(own_node), || {
                         format!("{own_node} has left and is still there")
                     });
                 }

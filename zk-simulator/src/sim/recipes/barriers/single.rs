@@ -26,19 +26,21 @@ const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
 /// Tracks whether one client may still create one barrier. The `Registry` wraps it in an entry
 /// whose `task` field identifies that client.
-///
-/// | `has_unresolved_set` | `late_write_session` | a create by this client is allowed |
-/// |---|---|---|
-/// | true | any | always |
-/// | false | its current session | once, as a late write |
-/// | false | `None`, or an earlier session | never |
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
-    /// Whether a `set` has begun, and neither it nor a later call has succeeded.
+    /// Whether a `set` has begun, and neither it nor a later call has succeeded. Any create by this
+    /// client is allowed meanwhile.
     has_unresolved_set: Cell<bool>,
-    /// The session that is allowed one late write.
+    /// The session that may create the barrier once more, by a late write.
     late_write_session: Cell<Option<SessionId>>,
+}
+
+impl Setter {
+    /// Returns whether `session` is allowed a late write. No session is allowed one afterwards.
+    fn use_late_write(&self, session: Option<SessionId>) -> bool {
+        self.late_write_session.take() == session
+    }
 }
 
 /// Checks that the client that has created a barrier was still allowed to do so. Runs for each
@@ -49,14 +51,9 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
     // Only a barrier that a setter's current session has created can be attributed and checked.
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
-    let mut is_allowed_late_write = false;
-    if oracle.is_late_write(*zxid) {
-        // The session is allowed only one late write, so this uses up the allowance.
-        let allowed_session = setter.late_write_session.take();
-        is_allowed_late_write = allowed_session == session;
-    }
+    let is_allowed_late_write = oracle.is_late_write(*zxid) && setter.use_late_write(session);
     ensure(setter.has_unresolved_set.get() || is_allowed_late_write, BarrierScript::CHECK, || {
-        format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
+        format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.process_number())
     })
 }
 
@@ -70,16 +67,14 @@ impl Worker<BarrierScript> {
         // All processes share `shared.setters`. It lists these entries until they are dropped.
         let setters = BARRIERS.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
         let operate = async || self.make_random_call(&setters[self.below(BARRIERS.len())]).await;
-        if let Err(ClientEnded) = self.repeat_while_active(Pause { max_ms: 1_500 }, operate).await {
+        if let Err(ClientEnded) = self.repeat_until_faults_end(Pause { max_ms: 1_500 }, operate).await {
             return;
         }
-        // `repeat_while_active` has returned because the simulator injects no more faults. Now all
-        // waiters must pass. Other clients may still finish a `set`, so keep removing barriers
-        // until the run shuts down (`Leaving`). These removals cannot hide a barrier that wrongly
-        // reappears, because `check_change` sees every committed create.
+        // Now all waiters must pass. Other clients may still finish a `set`, so keep removing
+        // barriers until the run shuts down (`Leaving`). These removals cannot hide a barrier that
+        // wrongly reappears, because `check_change` sees every committed create.
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await.is_ok() {
-            // `czxid_of` returns `Some` if the node exists in the committed tree.
-            for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
+            for setter in setters.iter().filter(|setter| self.committed_tree_has(setter.path)) {
                 self.remove(setter, &self.barrier(setter.path)).await;
             }
         }
@@ -109,11 +104,12 @@ impl Worker<BarrierScript> {
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
         // The outer `None` means cancelled, and the inner one failed.
         let is_set = outcome.flatten().is_some();
-        // The create of an earlier `set`, or of this one, may still be in flight.
-        if had_unresolved_set || !is_set {
+        setter.has_unresolved_set.set(!is_set);
+        // A server may still hold the create of an earlier `set`, or of this one.
+        let has_abandoned_create = had_unresolved_set || !is_set;
+        if has_abandoned_create {
             self.allow_late_write_if_stalled(setter);
         }
-        setter.has_unresolved_set.set(!is_set);
         self.count_if(is_set, "barrier set");
     }
 
@@ -136,7 +132,7 @@ impl Worker<BarrierScript> {
             setter.has_unresolved_set.set(false);
             self.allow_late_write_if_stalled(setter);
         }
-        let old_node_remains = self.czxid_of(setter.path).is_some_and(|created| created <= zxid_before);
+        let old_node_remains = self.committed_czxid(setter.path).is_some_and(|created| created <= zxid_before);
         self.require(!old_node_remains, || format!("{} was removed, and is still there", setter.path));
         self.count(if was_set { "barrier removed" } else { "nothing to remove" });
         let deletion_count = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
@@ -149,8 +145,7 @@ impl Worker<BarrierScript> {
 
     /// Waits at random barriers, and checks that each was open at some point during the wait.
     pub(super) async fn wait_at_barriers(self) {
-        // `is_active` holds while faults are being injected and this client has not ended.
-        while self.is_active() {
+        while self.may_start_work() {
             let path = self.choose(&BARRIERS);
             let barrier = self.barrier(path);
             let zxid_before = self.last_committed();
@@ -195,8 +190,7 @@ impl Worker<BarrierScript> {
 
 /// Returns the session that made the transaction `zxid`.
 fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
-    // `deed` looks up a committed transaction.
-    oracle.deed(zxid).map(|transaction| transaction.session)
+    oracle.transaction(zxid).map(|transaction| transaction.session)
 }
 
 /// Counts how often `session` has deleted `path` since the transaction `since`.

@@ -28,16 +28,15 @@ pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], de
         }
         for _ in 0..task.between(1, 4) {
             number += 1;
-            // `task.number()` identifies the simulated process, and `number` counts this task's
-            // edits.
-            let mut data = format!("{}.{number}", task.number()).into_bytes();
+            // `number` counts this task's edits.
+            let mut data = format!("{}.{number}", task.process_number()).into_bytes();
             // Occasionally pad the data, by up to 1 MB.
             data.resize(data.len() + task.rng(Rng::rare_size), b' ');
             change(&task, &path, names, &data).await;
         }
     };
     // Pauses for a random time after each round. The only error is that the client has ended.
-    _ = task.repeat_while_active(Pause { max_ms: 1_500 }, edit_one_node).await;
+    _ = task.repeat_until_faults_end(Pause { max_ms: 1_500 }, edit_one_node).await;
 }
 
 /// Makes one random change to a node, if that is possible.

@@ -24,6 +24,7 @@ use zk_proto::{
 
 use crate::sim::check::progress::check_presumed_loss;
 use crate::sim::futures::until_phase;
+use crate::sim::recipes::counter;
 use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
@@ -39,7 +40,7 @@ workload! {
         "lost: Presumed",
         "lost: SessionOver",
         "kept its node while finishing",
-        "kept its node beside tries",
+        counter::NODE_SURVIVED_TRY_ACQUIRE,
         "acquired behind its lost guard",
     ],
 }
@@ -105,7 +106,7 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
 impl Worker<Holding> {
     /// Acquires the lock of this process, waits until it is lost, and reacts in a random way.
     async fn hold_until_lost(&self) {
-        let path = format!("/locks/{}", self.number());
+        let path = format!("/locks/{}", self.process_number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
         // `checked_call` returns `None` on an error. The error also fails the run, unless the
         // client has ended, or an injected quota or ACL at or below `path` explains it.
@@ -119,22 +120,38 @@ impl Worker<Holding> {
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
         let reaction = self.choose(&[Reaction::DropGuard, Reaction::FinishWork, Reaction::AcquireAgain]);
 
-        let loss = async {
-            if reaction == Reaction::FinishWork { wait_for_loss_keeping_node(&guard).await } else { guard.lost().await }
+        match self.wait_for_loss(&guard, reaction).await {
+            Some(loss) => self.handle_loss(loss, reaction, &lock, &guard, session_timeout).await,
+            None => self.count("held to the end"),
+        }
+    }
+
+    /// Returns `None` if the run reaches its shutdown (`Leaving`) without a loss.
+    async fn wait_for_loss(&self, guard: &LockGuard, reaction: Reaction) -> Option<Loss> {
+        let lost = async {
+            if reaction == Reaction::FinishWork { wait_for_loss_keeping_node(guard).await } else { guard.lost().await }
         };
-        // `None` means that the run has reached its shutdown (`Leaving`) without a loss.
-        let Some(loss) = until_phase(&self.process, Phase::Leaving, loss).await else {
-            return self.count("held to the end");
-        };
+        until_phase(&self.process, Phase::Leaving, lost).await
+    }
+
+    /// Counts a loss. If it is only presumed, checks that it was unavoidable, and reacts to it.
+    async fn handle_loss(
+        &self,
+        loss: Loss,
+        reaction: Reaction,
+        lock: &Lock,
+        guard: &LockGuard,
+        session_timeout: Duration,
+    ) {
         self.count_loss(loss);
         if loss != Loss::Presumed {
             return;
         }
-        self.check_loss_was_unavoidable(&guard, session_timeout);
+        self.check_loss_was_unavoidable(guard, session_timeout);
         match reaction {
             Reaction::DropGuard => {}
-            Reaction::FinishWork => self.finish_work(&guard, session_timeout).await,
-            Reaction::AcquireAgain => self.acquire_again(&lock, &guard).await,
+            Reaction::FinishWork => self.finish_work(guard, session_timeout).await,
+            Reaction::AcquireAgain => self.acquire_again(lock, guard).await,
         }
     }
 
@@ -151,11 +168,9 @@ impl Worker<Holding> {
             let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
-        // Count the runs in which the node of a lost guard has survived the `try_acquire` calls.
-        // `czxid_of` returns `Some` if the node exists in the committed tree.
         let node_outlived_loss =
-            guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
-        self.count_if(node_outlived_loss, "kept its node beside tries");
+            guard.status() == LockStatus::Lost(Loss::Presumed) && self.committed_tree_has(guard.path());
+        self.count_if(node_outlived_loss, counter::NODE_SURVIVED_TRY_ACQUIRE);
     }
 
     fn check_loss_was_unavoidable(&self, guard: &LockGuard, session_timeout: Duration) {
@@ -166,7 +181,7 @@ impl Worker<Holding> {
         if was_throttled {
             return;
         }
-        let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.number());
+        let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.process_number());
         // Fails the run if that time exceeds half the session timeout, plus a tolerance.
         self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
     }
@@ -175,7 +190,7 @@ impl Worker<Holding> {
     async fn finish_work(&self, guard: &LockGuard, session_timeout: Duration) {
         // The sleep fails if the client has ended.
         if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
-            self.require(self.czxid_of(guard.path()).is_some(), || {
+            self.require(self.committed_tree_has(guard.path()), || {
                 format!("{} is deleted during the work", guard.path())
             });
             self.count("kept its node while finishing");

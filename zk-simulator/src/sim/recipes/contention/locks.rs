@@ -16,8 +16,9 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::{AttemptWeights, check_all_free, spawn_contenders};
+use super::{check_all_free, spawn_contenders};
 use crate::sim::futures::{cancel_on, inspect_polls};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
@@ -35,10 +36,6 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
 const MAX_TASKS: usize = 3;
-/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So five of
-/// eight attempts wait without a limit. No attempt schedules the deletion of a node during its
-/// wait.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 0 };
 /// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
@@ -50,19 +47,15 @@ workload! {
     counters: [
         "acquired",
         "acquired after waiting",
-        // `try_acquire` succeeded, or failed.
-        "tried and taken",
-        "tried in vain",
-        // The call timed out, or was cancelled.
-        "not had in time",
-        "given up",
-        // With `stay_in_session`, the call failed because its session had ended.
-        "stayed in its session",
+        counter::TRY_SUCCEEDED,
+        counter::TRY_GOT_NOTHING,
+        counter::TIMED_OUT,
+        counter::ACQUIRE_CANCELLED,
+        counter::ACQUIRE_ENDED_WITH_SESSION,
         "released",
         "dropped",
-        // The guard became `InDoubt`, and then `Held` again.
         "in doubt",
-        "held after all",
+        counter::HELD_AGAIN_AFTER_DOUBT,
         "lost: Presumed",
         "lost: SessionOver",
         "lost: Removed",
@@ -99,8 +92,7 @@ impl Worker<Locks> {
         if stays_in_session {
             lock = lock.stay_in_session();
         }
-        // Picks a way to acquire. The rest of the plan concerns only `waits_with_deletion`.
-        let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
+        let attempt = self.draw_attempt(MAX_POLLS_BEFORE_CANCEL);
         let mut polls = 0;
         let call = async {
             match attempt {
@@ -110,14 +102,12 @@ impl Worker<Locks> {
             }
         };
         let call = inspect_polls(call, || polls += 1);
-        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
-        // quota and ACL errors at or below `lock_path`. `None` means busy, timed out, cancelled or
-        // failed.
-        let Some(guard) = self.acquire(&[lock_path], attempt, stays_in_session, call).await else {
+        // `None` means busy, timed out, cancelled or failed.
+        let Some(guard) = self.await_attempt(&[lock_path], attempt, stays_in_session, call).await else {
             return;
         };
         self.count("acquired");
-        self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
+        self.count_if(matches!(attempt, Attempt::Try), counter::TRY_SUCCEEDED);
         // Many polls suggest a wait for another holder. This estimate affects only the counter.
         self.count_if(matches!(attempt, Attempt::Wait) && polls > 4, "acquired after waiting");
         if lock_path != FIXED_PREFIX_LOCK {
@@ -136,8 +126,8 @@ impl Worker<Locks> {
         if lock_path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("a number can follow it");
         }
-        // Every second process uses the fast handover. `number()` identifies the process.
-        if self.number() % 2 == 0 {
+        // Every second process uses the fast handover.
+        if self.process_number() % 2 == 0 {
             lock = lock.fast_handover();
         }
         lock
@@ -145,9 +135,11 @@ impl Worker<Locks> {
 
     /// Releases the lock after one `sync`, and sometimes deletes the next waiter's node first.
     ///
-    /// This tests `fast_handover`. After such a brief hold, the next waiter does not read its own
-    /// node again. It must learn of the deletion from its watches.
+    /// This tests `fast_handover`. A waiter reads its own node when it becomes second in the queue,
+    /// and trusts that read while it is recent. So after a brief hold, it does not read again, and
+    /// must learn of the deletion from its watch.
     async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
+        // Holds the lock for one round trip, in which the next waiter can make that read.
         _ = self.client.sync(lock_path).await;
         // The next waiter has the oldest node apart from the holder's.
         let next = self.oracle(|oracle| {
@@ -159,7 +151,6 @@ impl Worker<Locks> {
                 self.delete_as_operator(&next, "deleted the next waiter").await;
             }
         }
-        // Awaits the release, checks its error as `acquire` does, and counts a success.
         self.call_and_count(&[lock_path], "released", guard.release()).await;
     }
 
@@ -180,7 +171,7 @@ impl Worker<Locks> {
                 // An operator deletes the holder's node. `FIXED_PREFIX_LOCK` is exempt: the next
                 // holder's node might get the same name. This guard's transactions would then
                 // succeed again.
-                0 if !path.starts_with(FIXED_PREFIX_LOCK) => _ = self.client.delete(path).await,
+                0 if lock_path != FIXED_PREFIX_LOCK => _ = self.client.delete(path).await,
                 1 => self.revoke_own_lock(&guard).await,
                 // The transaction fails if the guard's node is gone. `None` accepts any version.
                 _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),
@@ -188,7 +179,7 @@ impl Worker<Locks> {
             // `Err` means that the wait has ended without a change of status.
             let Ok(status) = self.timeout_up_to_ms(4_000, guard.changed(last_status)).await else { continue };
             match status {
-                LockStatus::Held => self.count("held after all"),
+                LockStatus::Held => self.count(counter::HELD_AGAIN_AFTER_DOUBT),
                 LockStatus::InDoubt { .. } => self.count("in doubt"),
                 LockStatus::Lost(loss) => {
                     self.count_loss(loss);
@@ -208,8 +199,8 @@ impl Worker<Locks> {
     fn check_token_is_czxid(&self, guard: &LockGuard) {
         let path = guard.path();
         let token = guard.fencing_token();
-        // `czxid_of` asks the oracle. `None` means that the node is already deleted.
-        if let Some(created) = self.czxid_of(path) {
+        // The node may already be deleted.
+        if let Some(created) = self.committed_czxid(path) {
             let is_own = u64::try_from(created.0) == Ok(token.0);
             self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
         }

@@ -17,6 +17,7 @@ use std::future::Future;
 
 use zk_proto::{client::Error, recipes::SemaphoreError};
 
+use super::counter;
 use super::script::{Worker, check_none_left};
 use super::task::{Attempt, NO_POLL_LIMIT, Pause, Task};
 use crate::sim::futures::cancel_after_polls;
@@ -28,20 +29,25 @@ pub use multi_locks::MultiLocks;
 pub use rw_locks::RwLocks;
 pub use semaphores::Semaphores;
 
-/// The weights with which `draw_plan` picks a way to acquire. `Try`, `Timeout` and `Cancel` each
-/// have the weight 1.
+/// How likely `draw_plan` is to pick a wait without a time limit. `Try`, `Timeout` and `Cancel`
+/// each have the weight 1.
 #[derive(Clone, Copy)]
-struct AttemptWeights {
-    /// Waits without a time limit.
-    waits: usize,
-    /// Like `waits`, but the plan also sets `operator_interferes`.
-    waits_with_deletion: usize,
+struct WaitWeights {
+    undisturbed: usize,
+    with_deletion: usize,
 }
 
 struct AcquirePlan {
     attempt: Attempt,
-    /// Whether one of the recipe's nodes is deleted during the attempt, as if by hand.
-    operator_interferes: bool,
+    /// Whether an operator deletes one of the recipe's nodes during the attempt.
+    with_deletion: bool,
+}
+
+/// Selects the node below which an operator deletes a child.
+#[derive(Clone, Copy)]
+enum Parent {
+    Random(&'static [&'static str]),
+    FirstNonEmpty(&'static [&'static str]),
 }
 
 /// Starts up to `max_tasks` tasks. Each creates the guarded nodes, and then repeats `round`.
@@ -68,18 +74,23 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 
 /// # Locks and semaphores
 impl Task {
-    fn draw_plan(&self, weights: AttemptWeights, max_polls_before_cancel: usize) -> AcquirePlan {
+    /// Draws a way to acquire. Five of eight attempts wait without a time limit.
+    fn draw_attempt(&self, max_polls_before_cancel: usize) -> Attempt {
+        self.draw_plan(WaitWeights { undisturbed: 5, with_deletion: 0 }, max_polls_before_cancel).attempt
+    }
+
+    fn draw_plan(&self, weights: WaitWeights, max_polls_before_cancel: usize) -> AcquirePlan {
         // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with a deletion come next,
-        // and the plain waits last.
-        let deletion_draws = 3..3 + weights.waits_with_deletion;
-        let draw = self.below(deletion_draws.end + weights.waits);
+        // and the undisturbed ones last.
+        let deletion_draws = 3..3 + weights.with_deletion;
+        let draw = self.below(deletion_draws.end + weights.undisturbed);
         let attempt = match draw {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
             2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
             _ => Attempt::Wait,
         };
-        AcquirePlan { attempt, operator_interferes: deletion_draws.contains(&draw) }
+        AcquirePlan { attempt, with_deletion: deletion_draws.contains(&draw) }
     }
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
@@ -89,7 +100,7 @@ impl Task {
     ///
     /// `stays_in_session` says that the recipe was built with `stay_in_session`. It then fails with
     /// `SessionChanged` after an expiry, instead of continuing in the next session.
-    async fn acquire<G, E: Into<SemaphoreError>>(
+    async fn await_attempt<G, E: Into<SemaphoreError>>(
         &self,
         roots: &[&str],
         attempt: Attempt,
@@ -100,11 +111,10 @@ impl Task {
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
         // Records the paths and the start time, so that `check_error` can find the call's refusals.
         let scope = self.call_scope(roots);
-        // The coverage counter for an attempt that gets no guard: busy, timed out or cancelled.
         let (failure_counter, max_polls) = match attempt {
-            Attempt::Try => ("tried in vain", NO_POLL_LIMIT),
-            Attempt::Timeout(_) | Attempt::Wait => ("not had in time", NO_POLL_LIMIT),
-            Attempt::Cancel(polls) => ("given up", polls),
+            Attempt::Try => (counter::TRY_GOT_NOTHING, NO_POLL_LIMIT),
+            Attempt::Timeout(_) | Attempt::Wait => (counter::TIMED_OUT, NO_POLL_LIMIT),
+            Attempt::Cancel(polls) => (counter::ACQUIRE_CANCELLED, polls),
         };
         // A cancelled call counts as one that got no guard.
         let outcome = cancel_after_polls(call, max_polls).await.unwrap_or(Ok(None));
@@ -112,7 +122,7 @@ impl Task {
             Ok(Some(guard)) => return Some(guard),
             Ok(None) => self.count(failure_counter),
             Err(SemaphoreError::Client(Error::SessionChanged)) if stays_in_session => {
-                self.count("stayed in its session")
+                self.count(counter::ACQUIRE_ENDED_WITH_SESSION)
             }
             Err(SemaphoreError::Client(error)) => self.check_error(&scope, &error),
             Err(error) => self.require(self.has_client_ended(), || format!("acquiring fails: {error}")),
@@ -120,7 +130,7 @@ impl Task {
         None
     }
 
-    /// Drops or releases `guard`, at random. `roots` has the same meaning as for `acquire`.
+    /// Drops or releases `guard`, at random. `roots` means the same as for `await_attempt`.
     async fn drop_or_release<G>(&self, roots: &[&str], guard: G, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
         if self.once_in(2) {
             drop(guard);
@@ -130,15 +140,17 @@ impl Task {
         }
     }
 
-    /// Deletes the first node below some parents after a pause, as an operator might. `parents` is
-    /// called after the pause.
-    async fn delete_first_child_after(self, pause: Pause, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
+    /// Deletes the first child of a node after a pause, as an operator might.
+    async fn delete_first_child_after(self, pause: Pause, parent: Parent) {
         // The deletion is itself a fault, so it must not happen in the fault-free end of a run. The
         // sleep fails if the client has ended.
         if self.sleep_up_to_ms(pause.max_ms).await.is_err() || self.have_faults_ended() {
             return;
         }
-        let parents = parents(&self);
+        let parents = match parent {
+            Parent::Random(paths) => vec![self.choose(paths)],
+            Parent::FirstNonEmpty(paths) => paths.to_vec(),
+        };
         let first = |oracle: &Oracle| parents.iter().find_map(|path| oracle.children(path).next().map(str::to_owned));
         if let Some(found) = self.oracle(first) {
             self.note(|| format!("deletes {found}"));

@@ -9,9 +9,10 @@
 
 use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
-use super::{AcquirePlan, AttemptWeights, check_all_free, spawn_contenders};
+use super::{AcquirePlan, Parent, WaitWeights, check_all_free, spawn_contenders};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
-use crate::sim::recipes::task::{Attempt, Pause, Task};
+use crate::sim::recipes::task::{Attempt, Pause};
 use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
@@ -21,9 +22,7 @@ const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
 const MAX_TASKS: usize = 3;
-/// How often an attempt waits without a limit, relative to a try, a timeout and a cancellation,
-/// which have the weight 1 each. In `waits_with_deletion`, a lock node is deleted meanwhile.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 3, waits_with_deletion: 2 };
+const WAIT_WEIGHTS: WaitWeights = WaitWeights { undisturbed: 3, with_deletion: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
@@ -34,10 +33,10 @@ workload! {
     counters: [
         "got several",
         "got one alone",
-        "tried in vain",   // `try_acquire` has found a lock taken
-        "not had in time", // `acquire_timeout` has timed out
-        "given up",        // the call was cancelled
-        "stayed in its session",
+        counter::TRY_GOT_NOTHING,
+        counter::TIMED_OUT,
+        counter::ACQUIRE_CANCELLED,
+        counter::ACQUIRE_ENDED_WITH_SESSION,
         "released",
         "dropped",
         "lost one of them",
@@ -90,11 +89,9 @@ impl Worker<MultiLocks> {
         // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
-        let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
-        // True for `waits_with_deletion`. The new task deletes a node as a human operator might.
-        if operator_interferes {
-            let choose_lock = |task: &Task| vec![task.choose(&LOCKS)];
-            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, choose_lock));
+        let AcquirePlan { attempt, with_deletion } = self.draw_plan(WAIT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
+        if with_deletion {
+            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, Parent::Random(&LOCKS)));
         }
         let call = async {
             match attempt {
@@ -103,10 +100,8 @@ impl Worker<MultiLocks> {
                 Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };
-        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
-        // quota and ACL errors at or below `paths`. `None` means busy, timed out, cancelled or
-        // failed.
-        if let Some(guards) = self.acquire(&paths, attempt, stays_in_session, call).await {
+        // `None` means busy, timed out, cancelled or failed.
+        if let Some(guards) = self.await_attempt(&paths, attempt, stays_in_session, call).await {
             self.hold(&paths, guards).await;
         }
     }

@@ -15,8 +15,9 @@ use zk_proto::{
     recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, WriteGuard},
 };
 
-use super::{AttemptWeights, check_all_free, spawn_contenders};
+use super::{check_all_free, spawn_contenders};
 use crate::sim::futures::cancel_after_polls;
+use crate::sim::recipes::counter;
 use crate::sim::recipes::registry::AssumedHolds;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds};
@@ -32,10 +33,6 @@ const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
 const MAX_TASKS: usize = 4;
 
-/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So five of
-/// eight attempts wait without a limit. No attempt schedules the deletion of a node during its
-/// wait.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 0 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
 workload! {
@@ -47,15 +44,13 @@ workload! {
         "reads",
         "writes",
         "several read at once",
-        // Attempts without a guard: busy, timed out, cancelled, or ended by a session expiry.
-        "tried in vain",
-        "not had in time",
-        "given up",
-        "stayed in its session",
-        // Downgrades that succeeded, failed, or were cancelled.
-        "went on as reader",
-        "could not go on as reader",
-        "gave up going on as reader",
+        counter::TRY_GOT_NOTHING,
+        counter::TIMED_OUT,
+        counter::ACQUIRE_CANCELLED,
+        counter::ACQUIRE_ENDED_WITH_SESSION,
+        counter::DOWNGRADED,
+        counter::DOWNGRADE_FAILED,
+        counter::DOWNGRADE_CANCELLED,
         // How holds ended, and what became of the holders' writes.
         "released",
         "dropped",
@@ -150,15 +145,12 @@ impl Worker<Holders> {
         let stays_in_session = self.once_in(5);
         let lock = if stays_in_session { lock.stay_in_session() } else { lock };
         let is_writer = self.once_in(3);
-        // Picks a way to acquire. The rest of the plan concerns only `waits_with_deletion`.
-        let attempt = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL).attempt;
+        let attempt = self.draw_attempt(MAX_POLLS_BEFORE_CANCEL);
         let call = async move {
             if is_writer { acquire_write(&lock, attempt).await } else { acquire_read(&lock, attempt).await }
         };
-        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
-        // quota and ACL errors at or below the lock's path. `None` means busy, timed out, cancelled
-        // or failed.
-        if let Some(acquired) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
+        // `None` means busy, timed out, cancelled or failed.
+        if let Some(acquired) = self.await_attempt(&[LOCKS[index]], attempt, stays_in_session, call).await {
             self.use_and_release(index, acquired).await;
         }
     }
@@ -229,17 +221,17 @@ impl Worker<Holders> {
         // One call in four is dropped, after fewer than four polls.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
         match cancel_after_polls(write.downgrade(), max_polls).await {
-            None => self.count("gave up going on as reader"),
+            None => self.count(counter::DOWNGRADE_CANCELLED),
             Some(Ok(read)) => {
-                self.count("went on as reader");
+                self.count(counter::DOWNGRADED);
                 self.note(|| format!("goes on as {}", read.path()));
                 let has_same_token = token == read.fencing_token();
                 self.check_downgrade(&writer, has_same_token, &read);
                 return Some(read);
             }
             // The writer's node is gone: its session has expired, or an operator has deleted it.
-            Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
-            Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count("could not go on as reader"),
+            Some(Err(Error::SessionChanged)) => self.count(counter::DOWNGRADE_FAILED),
+            Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count(counter::DOWNGRADE_FAILED),
             Some(Err(error)) => self.check_error(&scope, &error),
         }
         None
@@ -251,9 +243,7 @@ impl Worker<Holders> {
         let is_atomic = self.oracle(|oracle| {
             // The node may be gone by now, with its session.
             let Some(node) = oracle.node(read.path()) else { return true };
-            // `deed` looks up the transaction that created the reader's node. It must also have
-            // touched the writer's.
-            let Some(transaction) = oracle.deed(node.czxid) else { return true };
+            let Some(transaction) = oracle.transaction(node.czxid) else { return true };
             transaction.paths.contains(writer)
         });
         self.ensure(is_atomic && has_same_token, "downgrade", || {
@@ -262,7 +252,7 @@ impl Worker<Holders> {
     }
 }
 
-/// Makes the call that `attempt` asks for. For `Cancel`, `Task::acquire` drops this future early.
+/// Makes the call that `attempt` asks for. For `Cancel`, `await_attempt` drops this future early.
 async fn acquire_read(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
     let guard = match attempt {
         Attempt::Try => lock.try_read().await?,

@@ -12,7 +12,8 @@ use zk_proto::{
     recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreLayout},
 };
 
-use super::{AcquirePlan, AttemptWeights, check_all_free, spawn_contenders};
+use super::{AcquirePlan, Parent, WaitWeights, check_all_free, spawn_contenders};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::registry::AssumedHolds;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, ClientEnded, Pause};
@@ -60,10 +61,7 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
 ];
 
 const MAX_TASKS: usize = 3;
-/// Trying once, waiting with a timeout and cancelling have a fixed weight of 1 each. So six of nine
-/// attempts wait without a limit. During one of the six, an operator deletes a node of the
-/// semaphore.
-const ATTEMPT_WEIGHTS: AttemptWeights = AttemptWeights { waits: 5, waits_with_deletion: 1 };
+const WAIT_WEIGHTS: WaitWeights = WaitWeights { undisturbed: 5, with_deletion: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
 workload! {
@@ -75,11 +73,10 @@ workload! {
         "got one",
         "got several",
         "got the last one",
-        // These three count an `Attempt::Try`, `Timeout` and `Cancel` that got no lease.
-        "tried in vain",
-        "not had in time",
-        "given up",
-        "stayed in its session",
+        counter::TRY_GOT_NOTHING,
+        counter::TIMED_OUT,
+        counter::ACQUIRE_CANCELLED,
+        counter::ACQUIRE_ENDED_WITH_SESSION,
         "changed how many there are",
         "released",
         "dropped",
@@ -148,8 +145,7 @@ impl Worker<Holders> {
         let client = &self.client;
         let max_leases = MAX_LEASES.to_be_bytes();
         _ = client.create(LIMIT_NODE, &max_leases).await;
-        // `is_active` holds while faults are being injected and this client has not ended.
-        while self.is_active() {
+        while self.may_start_work() {
             if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
                 return;
             }
@@ -176,19 +172,16 @@ impl Worker<Holders> {
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         // Every second client uses fast handover, so that both kinds contend with each other.
-        // `number()` identifies the process.
-        let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
+        let semaphore = if self.process_number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
         // Such an acquire fails when its session ends, instead of continuing in the next one.
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
-        let AcquirePlan { attempt, operator_interferes } = self.draw_plan(ATTEMPT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
-        // True for `waits_with_deletion`. The new task deletes a node as a human operator might.
-        if operator_interferes {
-            self.spawn(
-                self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, |_task| spec.parents.to_vec()),
-            );
+        let AcquirePlan { attempt, with_deletion } = self.draw_plan(WAIT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
+        if with_deletion {
+            let parent = Parent::FirstNonEmpty(&spec.parents);
+            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 500 }, parent));
         }
         let call = async {
             match attempt {
@@ -197,11 +190,9 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        // `acquire` awaits `call`, or drops it early for `Attempt::Cancel`. It tolerates injected
-        // quota and ACL errors at or below these paths. `None` means busy, timed out, cancelled or
-        // failed.
         let used_paths = [spec.path, LIMIT_NODE];
-        if let Some(leases) = self.acquire(&used_paths, attempt, stays_in_session, call).await {
+        // `None` means busy, timed out, cancelled or failed.
+        if let Some(leases) = self.await_attempt(&used_paths, attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
             self.hold(spec_index, requested_after, leases).await;
         }

@@ -20,7 +20,7 @@ use zk_proto::{
     recipes::{Group, GroupEvent, GroupLayout, KeptState, Member, Members, Membership},
 };
 
-use super::{DeletionLedger, path_if_present};
+use super::{DeletionLedger, NodeKey, path_if_present};
 use crate::sim::futures::cancel_on;
 use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker};
@@ -255,8 +255,7 @@ impl Worker<Memberships> {
     }
 
     async fn join_and_leave(self, group: Group, group_index: usize) {
-        // `is_active` holds until the faults or the client have ended.
-        while self.is_active() {
+        while self.may_start_work() {
             if let Some(member) = self.join(&group, group_index) {
                 self.act_as_member(&member).await;
                 if self.have_faults_ended() {
@@ -282,7 +281,7 @@ impl Worker<Memberships> {
     fn prepare_to_leave(&self, group: &Group, member: Rc<Entry<ActiveMember>>) -> Membership {
         let membership = member.into_value().membership;
         let node = format!("{}/{}", group.path(), membership.name());
-        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, &node);
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, NodeKey::Path(node));
         membership
     }
 
@@ -292,9 +291,11 @@ impl Worker<Memberships> {
         let Memberships { ledger, active_members, observers } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
-        // `number()` identifies the process. All tasks of a process share one `Group`.
-        let has_joined_with_id =
-            active_members.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
+        // All tasks of a process share one `Group`.
+        let has_joined_with_id = active_members
+            .all()
+            .iter()
+            .any(|own| own.task.process_number() == self.process_number() && own.membership.id() == id);
         // Only in Curator's layout is the id the node's whole name.
         let needs_unique_ids = GROUPS[group_index].1 == GroupLayout::Curator;
         let payload = format!("first of {unique_number}");
@@ -314,7 +315,9 @@ impl Worker<Memberships> {
         self.require(!(has_joined_with_id && needs_unique_ids), || format!("{id} has joined twice"));
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
-        if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
+        if let Some(observer) =
+            observers.all().iter().find(|observer| observer.task.process_number() == self.process_number())
+        {
             let is_shown = observer.members.snapshot().by_id(&id).next().is_some();
             self.count_if(is_shown, "shown at once");
             // A client that has ended knows of no members.

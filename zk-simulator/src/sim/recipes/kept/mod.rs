@@ -25,15 +25,24 @@ pub use groups::Groups;
 pub use nodes::KeptNodes;
 pub use services::Services;
 
+/// Identifies a kept node.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum NodeKey {
+    Path(String),
+    /// The path of a sequential node varies, so it has a *tag*: a unique part of its name, such as
+    /// `seq-7-`.
+    Tag(String),
+}
+
 /// The nodes that clients keep, and the deletions that they and operators have asked for.
 #[derive(Default)]
 struct DeletionLedger {
     /// The workloads take numbers from this counter to make names and data unique.
     last_number: u64,
-    /// The *tag* of each sequential node: a unique part of its name, such as `seq-7-`.
+    /// The tag of each sequential node.
     sequential_tags: BTreeSet<String>,
-    /// The released nodes, each by its path or its sequential tag, with the releasing session.
-    released: BTreeSet<(String, SessionId)>,
+    /// The released nodes, each with the session that released it.
+    released: BTreeSet<(NodeKey, SessionId)>,
     /// Nodes that operators have deleted, or are about to delete.
     operator_deletes: BTreeSet<String>,
     /// Duplicate nodes, which their owners must delete. They arise when a stalled server delivers a
@@ -50,9 +59,9 @@ impl DeletionLedger {
         self.last_number
     }
 
-    /// Records that the task's session releases `node`, which is a path or a sequential tag.
-    fn allow_deletion_by_owner(&mut self, task: &Task, node: &str) {
-        self.released.insert((node.to_owned(), task.client.session().unwrap_or_default()));
+    /// Records that the task's session releases `node`.
+    fn allow_deletion_by_owner(&mut self, task: &Task, node: NodeKey) {
+        self.released.insert((node, task.client.session().unwrap_or_default()));
     }
 
     /// Checks one committed change. `oracle` is the ensemble's committed history.
@@ -87,12 +96,10 @@ impl DeletionLedger {
             self.saw_atomic_replace = true;
             return Ok(());
         }
-        // `owner` is the node's `ephemeralOwner`. `ended` has the zxid and the time of that
-        // session's end.
-        let has_session_ended =
-            oracle.session(node.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
-        // `deed` looks up a committed transaction.
-        let deleter = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
+        // `owner` is the node's `ephemeralOwner`.
+        let owner_end = oracle.session(node.owner).and_then(|session| session.ended);
+        let has_session_ended = owner_end.is_some_and(|(end_zxid, _time)| end_zxid == change.zxid);
+        let deleter = oracle.transaction(change.zxid).map(|transaction| transaction.session).unwrap_or_default();
         if has_session_ended || self.may_delete(deleter, node, change, oracle) {
             return Ok(());
         }
@@ -104,12 +111,13 @@ impl DeletionLedger {
     /// `change`.
     fn may_delete(&self, deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
         let path: &str = &change.path;
+        let key = NodeKey::Path(path.to_owned());
         // The keeper of a persistent node deletes it in its current session, whichever that is.
         let is_persistent = node.owner == SessionId(0);
-        if is_persistent && self.released.iter().any(|(released, _)| released == path) {
+        if is_persistent && self.released.iter().any(|(released, _)| *released == key) {
             return true;
         }
-        let has_released = self.released.contains(&(path.to_owned(), deleter));
+        let has_released = self.released.contains(&(key, deleter));
         if deleter == node.owner {
             return has_released || self.has_released_sequential(deleter, path) || self.late_duplicates.contains(path);
         }
@@ -122,8 +130,10 @@ impl DeletionLedger {
     }
 
     fn has_released_sequential(&self, owner: SessionId, path: &str) -> bool {
-        let mut released = self.released.iter().filter(|(tag, _)| self.sequential_tags.contains(tag));
-        released.any(|(tag, session)| *session == owner && path.contains(tag.as_str()))
+        self.released.iter().any(|(key, session)| match key {
+            NodeKey::Tag(tag) => *session == owner && path.contains(tag),
+            NodeKey::Path(_) => false,
+        })
     }
 }
 
@@ -158,8 +168,7 @@ impl Task {
         nodes: &Registry<T>,
         path: impl Fn(&T) -> Option<String>,
     ) -> Option<String> {
-        // `number()` identifies a task's process.
-        let others = nodes.all().into_iter().filter(|node| node.task.number() != self.number());
+        let others = nodes.all().into_iter().filter(|node| node.task.process_number() != self.process_number());
         self.pick(others.filter_map(|node| path(&node.value)).collect())
     }
 

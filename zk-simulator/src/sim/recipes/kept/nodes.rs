@@ -21,7 +21,7 @@ use zk_proto::{
     recipes::{Kept, KeptMode, KeptNode, KeptState, OnChange, OnForeign},
 };
 
-use super::DeletionLedger;
+use super::{DeletionLedger, NodeKey};
 use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker, check_none_left};
 use crate::sim::recipes::task::{ClientEnded, Task};
@@ -104,6 +104,11 @@ struct Node {
 }
 
 impl Node {
+    fn key(&self) -> NodeKey {
+        let path_or_tag = self.path_or_tag.clone();
+        if self.kind == Kind::Sequential { NodeKey::Tag(path_or_tag) } else { NodeKey::Path(path_or_tag) }
+    }
+
     /// Returns whether the node may have `data` at rest.
     fn allows_data(&self, data: &[u8]) -> bool {
         // The shared node may have another process's data: a delayed write of its former owner
@@ -169,8 +174,7 @@ impl Script for Keepers {
     /// Runs after the simulator has killed a process. Offers its paths to other processes.
     fn killed(&self, process: u32) {
         self.own_paths.borrow_mut().retain(|_, (task, path)| {
-            // A task has the number of its process.
-            let is_killed = task.number() == process;
+            let is_killed = task.process_number() == process;
             if is_killed {
                 self.orphans.borrow_mut().push((path.clone(), task.client.session()));
             }
@@ -187,6 +191,7 @@ impl Entry<Node> {
         let state = self.handle.state();
         let session = self.task.client.session().unwrap_or_default();
         let wanted_data = self.wanted_data.borrow();
+        // The whole message reads "client P1 of <session> keeps <path>: <what>; ...".
         let violation = |what: &str, node: Option<&NodeState>| {
             Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path_or_tag)))
         };
@@ -224,8 +229,7 @@ impl Entry<Node> {
 
 impl Worker<Keepers> {
     async fn keep_nodes(self, competes_for_shared: bool) {
-        // `is_active` holds until the faults or the client have ended.
-        while self.is_active() {
+        while self.may_start_work() {
             self.count_atomic_replace();
             let node = self.keep_random_node(competes_for_shared);
             self.use_node(&node).await;
@@ -253,7 +257,7 @@ impl Worker<Keepers> {
     /// other process inherits its path.
     fn record_release(&self, node: &Node) {
         self.shared.own_paths.borrow_mut().remove(&node.number);
-        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, &node.path_or_tag);
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, node.key());
     }
 
     fn choose_node(&self, number: u64, competes_for_shared: bool) -> NodeChoice {
@@ -422,7 +426,7 @@ impl Worker<Keepers> {
                 // `check_at_rest` looks for leftovers only among the ephemeral nodes, so check here
                 // that a persistent one is gone.
                 if is_removed && kind == Kind::Persistent {
-                    self.require(self.czxid_of(path).is_none(), || format!("{path} was removed, and is there"));
+                    self.require(!self.committed_tree_has(path), || format!("{path} was removed, and is there"));
                 }
             }
             _ => {

@@ -20,7 +20,7 @@ use zk_proto::{
     },
 };
 
-use super::{DeletionLedger, path_if_present};
+use super::{DeletionLedger, NodeKey, path_if_present};
 use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker, check_none_left};
 use crate::sim::recipes::task::{ClientEnded, RELEASE_MODES, ReleaseMode, ReleaseSpec};
@@ -75,7 +75,7 @@ struct Registered {
 #[derive(Default)]
 struct Registrations {
     /// Records which deletions were asked for, so that any other deletion is a violation.
-    deletions: RefCell<DeletionLedger>,
+    ledger: RefCell<DeletionLedger>,
     registered: Registry<Registered>,
     /// Each directory, with the name of its service.
     directories: Registry<(&'static str, ServiceDirectory)>,
@@ -94,7 +94,7 @@ impl Script for Registrations {
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let is_in_service = path::parent(&change.path).and_then(path::parent) == Some(BASE);
         let is_instance = is_in_service && path::name(&change.path) != INVALID_NODE;
-        if is_instance { self.deletions.borrow_mut().check(change, oracle) } else { Ok(()) }
+        if is_instance { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
     /// Runs once faults have ended and clients have had time to finish.
@@ -133,6 +133,7 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
             return Ok(presence.path.to_string());
         }
     }
+    // The whole message reads "client P1 of <session> offers <instance>: <state>".
     Err(entry.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
 }
 
@@ -189,8 +190,7 @@ impl Worker<Registrations> {
             Strategy::RendezvousHash,
         ];
         let provider = directory.provider(self.choose(&strategies));
-        // `is_active` holds until the faults or the client have ended.
-        while self.is_active() {
+        while self.may_start_work() {
             let view = directory.snapshot();
             self.count_if(!view.unreadable().is_empty(), "garbage seen");
             let usable = view.iter().filter(|instance| instance.enabled).count();
@@ -230,29 +230,35 @@ impl Worker<Registrations> {
     /// Registers, updates and ends one instance after the other. A registration that exists when
     /// faults end stays until the run ends, so that `check_at_rest` can check it.
     async fn register_instances(self) {
-        while self.is_active() {
+        while self.may_start_work() {
             let entry = self.register();
             self.update_and_interfere(&entry).await;
-            let stays_until_shutdown = self.have_faults_ended();
-            if stays_until_shutdown {
+            if self.have_faults_ended() {
                 self.count("registered at rest");
                 self.wait_for_shutdown().await;
-            }
-            let Registered { path, registration, wanted } = entry.into_value();
-            let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // A sequential node's path varies, so `deletions` identifies it by the id in its name.
-            let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
-            self.shared.deletions.borrow_mut().allow_deletion_by_owner(&self, node);
-            if stays_until_shutdown {
+                self.allow_deletion(&entry);
                 // Returning drops the registration.
                 return;
             }
+            self.allow_deletion(&entry);
+            let Registered { path, registration, wanted } = entry.into_value();
+            let ServiceInstance { id, service_type, .. } = wanted.into_inner();
             self.end_registration(registration, service_type, &path, &id).await;
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 return;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Tells the ledger that this process is about to end a registration.
+    fn allow_deletion(&self, registered: &Registered) {
+        let instance = registered.wanted.borrow();
+        let node = match instance.service_type {
+            ServiceType::DynamicSequential => NodeKey::Tag(instance.id.clone()),
+            _ => NodeKey::Path(registered.path.clone()),
+        };
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, node);
     }
 
     /// Drops or unregisters a registration, at random. An unregistered node must be gone.
@@ -280,12 +286,12 @@ impl Worker<Registrations> {
         if was_unregistered {
             // A sequential node is not at `path`, so it always passes this check. `check_at_rest`
             // reports those that are left.
-            self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
+            self.require(!self.committed_tree_has(path), || format!("{id} was unregistered, and is there"));
         }
     }
 
     fn register(&self) -> Rc<Entry<Registered>> {
-        let mut ledger = self.shared.deletions.borrow_mut();
+        let mut ledger = self.shared.ledger.borrow_mut();
         // The last dash keeps `instance-1-` from matching the name of `instance-12-`.
         let id = format!("instance-{}-", ledger.next_number());
         let service = self.choose(&SERVICES);
@@ -297,7 +303,7 @@ impl Worker<Registrations> {
         self.count(counter);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            // At most one node at a time may have this id in its name. `check_change` checks that.
+            // The id is the node's *tag*: at most one node at a time may have it in its name.
             ledger.sequential_tags.insert(id.clone());
         }
         // The port doubles as the weight for `Strategy::Weighted`.
@@ -329,7 +335,7 @@ impl Worker<Registrations> {
                 2 => {
                     let path = |other: &Registered| path_if_present(other.registration.state());
                     if let Some(path) = self.pick_node_of_other_process(&self.shared.registered, path) {
-                        self.record_and_delete_as_operator(&self.shared.deletions, &path, "disturbed").await;
+                        self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }
                 _ => {}

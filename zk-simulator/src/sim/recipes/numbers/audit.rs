@@ -5,10 +5,10 @@
 //! `NotApplied`, there must be none. Only [`Effect::AtLeastOnce`] allows several.
 //!
 //! A client makes one call at a time, so the audit counts its commits since the previous call. That
-//! count may include a late write of an earlier call, in two cases:
+//! count may include a write of an earlier call, of two kinds:
 //!
-//! * The earlier call was cancelled, or its outcome was unknown.
-//! * A server has *stalled*: it holds back a write, and forwards it to the leader only after the
+//! * An *unknown write*: the earlier call was cancelled, or its outcome was unknown.
+//! * A *late write*: a server has stalled, and forwards the write to the leader only after the
 //!   client has moved to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +20,13 @@ use zk_proto::{
     session::{State, WatchedEventKind},
 };
 
-use super::LOG;
 use crate::sim::Oracle;
 use crate::sim::futures::now_or_never;
 use crate::sim::recipes::task::Task;
 
-/// The only audited node that the workload deletes and creates again.
-const RECREATED_NODE: &str = LOG;
+/// The only audited node that the workload deletes and creates again: a log, to which clients
+/// append lines.
+const RECREATED_NODE: &str = super::LOG;
 
 pub(super) struct Audit {
     /// The stream of the client's connection states.
@@ -55,16 +55,16 @@ impl Audit {
     ) -> usize {
         let has_left_stalled_server = self.record_new_sessions(task);
         if has_left_stalled_server {
-            self.record_stall(path, reported, effect);
+            self.allow_late_write_to_recreated_node(path, reported, effect);
         }
         let kinds = self.take_commits(task, path);
         let commits = kinds.len();
         let node = self.nodes.entry(path).or_default();
         task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
-        // Suppose that there are two commits, and one may be an earlier call's late write. Then the
+        // Suppose that there are two commits, and one may belong to an earlier call. Then the
         // reported outcome must fit either one commit or two.
-        let min_own_commits = commits - node.max_late_writes(&kinds);
+        let min_own_commits = commits - node.max_commits_of_earlier_calls(&kinds);
         let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
         // Fails the run if no such count fits. "outcome" names the check in the report.
         task.ensure(is_consistent, "outcome", || {
@@ -91,8 +91,8 @@ impl Audit {
     /// Returns the kind of each commit to `path` by the client's sessions since the last call.
     fn take_commits(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
         let node = self.nodes.entry(path).or_default();
-        // `deed` looks up the transaction with this zxid.
-        let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
+        let is_own =
+            |oracle: &Oracle, zxid| oracle.transaction(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
         let (kinds, last_zxid) = task.oracle(|oracle| {
             let commits = oracle.changes_since(node.counted_until).iter().filter(|change| &*change.path == path);
             let own = commits.filter(|change| is_own(oracle, change.zxid));
@@ -102,26 +102,24 @@ impl Audit {
         kinds
     }
 
-    /// Records that the client has left a stalled server during this change to `path`.
+    /// Allows a late write to `RECREATED_NODE`, if there may be one. The client has left a stalled
+    /// server during its change to `changed_path`, which may be another node.
     ///
-    /// These recipes write only if the node is still as they have read it. Suppose that the server
-    /// holds back a write that expects version 3. The client resends it to another server, which
-    /// raises the version to 4. The held-back copy can now succeed only if the node is deleted,
-    /// recreated, and reaches version 3 again.
-    ///
-    /// The workload recreates only `RECREATED_NODE`. So the stall matters only if the held-back
-    /// write may be one to that node, by an earlier call or by this one.
-    fn record_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
+    /// On other nodes, a late write must fail, because these recipes write only if the node is
+    /// still as they have read it. Suppose that the server holds back a write that expects
+    /// version 3. The client resends it to another server, which raises the version to 4. The late
+    /// write can now succeed only if the node is deleted, recreated, and reaches version 3 again.
+    fn allow_late_write_to_recreated_node(&mut self, changed_path: &str, reported: Reported, effect: Effect) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
-        let stalled_write = if node.unknown_writes > 0 {
-            // The held-back write may belong to an earlier call whose outcome is still unknown.
-            StalledWrite::Anything
-        } else if path == RECREATED_NODE {
-            StalledWrite::of_change(reported, effect)
+        let allowed_late_effect = if node.unknown_writes > 0 {
+            // The late write may belong to an earlier call whose outcome is still unknown.
+            AllowedLateEffect::Anything
+        } else if changed_path == RECREATED_NODE {
+            AllowedLateEffect::of_change(reported, effect)
         } else {
-            StalledWrite::Nothing
+            AllowedLateEffect::Nothing
         };
-        node.stalled_write = node.stalled_write.max(stalled_write);
+        node.allowed_late_effect = node.allowed_late_effect.max(allowed_late_effect);
     }
 }
 
@@ -133,18 +131,18 @@ struct NodeChanges {
     /// The number of writes with an unknown outcome that may still be committed.
     unknown_writes: usize,
     /// Never reset, because the audit does not track when the server delivers or drops the write.
-    stalled_write: StalledWrite,
+    allowed_late_effect: AllowedLateEffect,
 }
 
 impl NodeChanges {
-    /// Returns how many of these commits may be late writes of earlier calls.
-    fn max_late_writes(&self, commits: &[WatchedEventKind]) -> usize {
-        let held_back = match self.stalled_write {
-            StalledWrite::Nothing => 0,
-            StalledWrite::SetData => usize::from(commits.contains(&WatchedEventKind::NodeDataChanged)),
-            StalledWrite::Anything => 1,
+    /// Returns how many of these commits may be unknown or late writes.
+    fn max_commits_of_earlier_calls(&self, commits: &[WatchedEventKind]) -> usize {
+        let late_writes = match self.allowed_late_effect {
+            AllowedLateEffect::Nothing => 0,
+            AllowedLateEffect::SetData => usize::from(commits.contains(&WatchedEventKind::NodeDataChanged)),
+            AllowedLateEffect::Anything => 1,
         };
-        (self.unknown_writes + held_back).min(commits.len())
+        (self.unknown_writes + late_writes).min(commits.len())
     }
 
     /// Updates `unknown_writes` after a call during which `commits` writes were committed.
@@ -152,7 +150,7 @@ impl NodeChanges {
         self.unknown_writes = match reported {
             // A success settles all earlier writes: requests of one session keep their order, and
             // servers refuse those of an earlier session. Only a stalled server breaks that order,
-            // and `stalled_write` covers that case.
+            // and `allowed_late_effect` covers that case.
             Reported::Applied => 0,
             // This call has committed nothing, so each commit settles an earlier write.
             Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
@@ -162,10 +160,10 @@ impl NodeChanges {
     }
 }
 
-/// What a write that a stalled server holds back may still do, after the client's later changes.
+/// What a late write may still do, after the client's later changes.
 /// Each variant allows more than the one before.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum StalledWrite {
+enum AllowedLateEffect {
     #[default]
     Nothing,
     /// It may set the data of a recreated node that has the expected version again.
@@ -174,16 +172,16 @@ enum StalledWrite {
     Anything,
 }
 
-impl StalledWrite {
-    /// Returns what a held-back copy of this change may do without violating the client's promise.
+impl AllowedLateEffect {
+    /// Returns what a late copy of this change may do without violating the client's promise.
     fn of_change(reported: Reported, effect: Effect) -> Self {
         if matches!(reported, Reported::Unknown | Reported::Dropped) {
             return Self::Anything;
         }
         match effect {
             Effect::AtLeastOnce => Self::Anything,
-            // A late `setData` can succeed on a recreated node (see `record_stall`). That is a
-            // known limit of the recipes. A late create or delete is still a violation.
+            // That a late `setData` can succeed on a recreated node is a known limit of the
+            // recipes. A late create or delete is still a violation.
             Effect::AtMostOnce => Self::SetData,
             // The write also creates a marker node, which makes the late copy fail.
             Effect::ExactlyOnce => Self::Nothing,

@@ -30,6 +30,7 @@ use zk_proto::{
     },
 };
 
+use super::counter;
 use super::script::{Script, Worker, check_none_left};
 use super::task::{CancelOdds, ClientEnded};
 use crate::sim::check::exceptions::CallScope;
@@ -86,23 +87,23 @@ workload! {
     script: NumberScript::default(),
     counters: [
         "added", // with `Effect::AtMostOnce` or `Effect::AtLeastOnce`
-        "added once", // with `Effect::ExactlyOnce`
+        counter::ADDED_EXACTLY_ONCE,
         "added twice",
         "not added: gave up",
         "not added: declined",
         "unknown, and added",
         "unknown, and not added",
-        "unknown, of what was to be once", // with `Effect::ExactlyOnce`
+        counter::UNKNOWN_DESPITE_EXACTLY_ONCE,
         "change dropped",
-        "added beside others", // by `add_concurrently`
-        "unknown beside others",
+        counter::ADDED_CONCURRENTLY,
+        counter::CONCURRENT_ADD_UNKNOWN,
         "id taken",
         "transferred",
         "not transferred: gave up",
         "unknown, and transferred",
         "unknown, and not transferred",
         "logged",
-        "logged by a telling write", // with `Update::unique_writes`
+        counter::LOGGED_WITH_UNIQUE_WRITES,
         "log deleted",
         "not logged: gave up",
         "not logged: declined",
@@ -193,8 +194,7 @@ impl Worker<NumberScript> {
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
         // `transfer` needs the parent of the accounts to exist.
         self.create_empty_nodes(&["/accounts"]).await;
-        // A worker is active until the faults end, or its client does.
-        while self.is_active() {
+        while self.may_start_work() {
             // If this guard still exists at the end of the run, a call has hung. The text labels it
             // in the report.
             let hang_guard = self.detect_hang("to count");
@@ -258,7 +258,7 @@ impl Worker<NumberScript> {
         record.borrow_mut().record_outcome(delta, reported);
         self.count_addition(reported, effect, commits);
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
-            self.count("unknown, of what was to be once");
+            self.count(counter::UNKNOWN_DESPITE_EXACTLY_ONCE);
             self.check_unknown_is_allowed(path, retry, &scope, session);
         }
         // `counted` has the number's value before and after this addition.
@@ -284,7 +284,7 @@ impl Worker<NumberScript> {
 
     fn count_addition(&self, reported: Reported, effect: Effect, commits: usize) {
         match reported {
-            Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
+            Reported::Applied if effect == Effect::ExactlyOnce => self.count(counter::ADDED_EXACTLY_ONCE),
             Reported::Applied => self.count(if commits > 1 { "added twice" } else { "added" }),
             Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
             Reported::NotApplied(_) => self.count("not added: gave up"),
@@ -320,13 +320,13 @@ impl Worker<NumberScript> {
         record.borrow_mut().record_outcome(delta, reported);
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
-                self.count("added beside others");
+                self.count(counter::ADDED_CONCURRENTLY);
                 let is_new =
                     (counted.before..counted.after).all(|step| record.borrow_mut().reported_values.insert(step));
                 let is_valid = is_new && counted.after == counted.before + delta;
                 self.require(is_valid, || format!("adding {delta} beside others gives {counted:?}"));
             }
-            Some(Ok(Outcome::Unknown)) => self.count("unknown beside others"),
+            Some(Ok(Outcome::Unknown)) => self.count(counter::CONCURRENT_ADD_UNKNOWN),
             Some(_) => {}
             None => self.count("change dropped"),
         }
@@ -388,7 +388,8 @@ impl Worker<NumberScript> {
         // A unique line has the process's number and a random one. With `unique_writes`, the recipe
         // can recognize its own write by the data, after a lost reply.
         let is_unique = self.once_in(2);
-        let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
+        let line =
+            if is_unique { format!("{}.{}\n", self.process_number(), self.rng(Rng::number)) } else { "x\n".into() };
         let effect = self.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]);
         let update =
             Update::new(&self.client, LOG).expect("the path is valid").effect(effect).retry(self.rng(random_policy));
@@ -416,7 +417,7 @@ impl Worker<NumberScript> {
         let commits = audit.check_and_count_commits(self, LOG, reported, effect);
         match reported {
             Reported::Applied if is_deletion => self.count("log deleted"),
-            Reported::Applied => self.count(if is_unique { "logged by a telling write" } else { "logged" }),
+            Reported::Applied => self.count(if is_unique { counter::LOGGED_WITH_UNIQUE_WRITES } else { "logged" }),
             Reported::NotApplied(Reason::Declined) => self.count("not logged: declined"),
             Reported::NotApplied(_) => self.count("not logged: gave up"),
             Reported::Unknown if commits > 0 => self.count("unknown, and logged"),
@@ -438,13 +439,13 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 }
 
 /// Returns whether a policy can give up after a lost reply: it has a deadline, or never retries.
-///
-/// Returns false for `attempts(2)`, because conflicts use up attempts, but lost replies do not.
+/// Other limits on attempts do not count, because only conflicts use up attempts.
 fn may_give_up(retry: RetryPolicy) -> bool {
+    // A policy has no getters, so ask for the pause after one failure that took forever. Only a
+    // deadline or `never()` gives up then.
     let failures = 1;
     let elapsed = Duration::MAX;
     let random = 0;
-    // `pause` returns the delay before the next attempt, or `None` to give up.
     retry.pause(failures, elapsed, random).is_none()
 }
 

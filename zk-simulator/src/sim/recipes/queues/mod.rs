@@ -10,7 +10,8 @@
 //! idle (*come to rest*) for the final checks. In `Phase::Leaving`, the clients close.
 
 /// Evaluates an expression with the queue inside an `AnyQueue`, an enum that `plain` and `work`
-/// each define: `with_queue!(any, Fifo | Delay, queue => queue.peek().await)`.
+/// each define. The list must name all its variants:
+/// `with_queue!(queue, Plain | Ids, inner => inner.take().await)`.
 macro_rules! with_queue {
     ($queue:expr, $($kind:ident)|+, $inner:ident => $do:expr) => {
         match $queue {
@@ -44,6 +45,7 @@ use zk_proto::{
     session::State,
 };
 
+use super::counter;
 use super::registry::Registry;
 use super::task::{Attempt, ClientEnded, Pause, Task};
 use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
@@ -66,10 +68,19 @@ const FOREIGN_CHILD: &str = "stranger";
 /// The length of the counter at the end of a sequential node's name.
 const SEQUENCE_DIGITS: usize = 10;
 
-/// What a queue workload records about its clients, and how it paces their takes. All clients share
-/// one instance. It contains no `Client` handles.
+/// How a take has ended, unless it has failed.
+enum TakeOutcome<T> {
+    Got(T),
+    /// An `Attempt::Try` found no item.
+    NoItem,
+    TimedOut,
+    /// The call was dropped: for `Attempt::Cancel`, or because the run has ended.
+    Cancelled,
+}
+
+/// What a queue workload records about all its processes, and how it paces their takes.
 #[derive(Default)]
-struct Clients {
+struct ProcessRecords {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
     /// The waiting takes, by queue name. At rest, none may wait while its queue has an item for it.
@@ -79,7 +90,7 @@ struct Clients {
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
 }
 
-impl Clients {
+impl ProcessRecords {
     /// Records the sessions of a process until its client ends.
     async fn record_sessions(&self, process: u32, mut states: States) {
         while let Some(state) = states.next().await {
@@ -109,19 +120,18 @@ impl Clients {
         task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
-    /// Awaits `call`, which takes an item, and counts the outcome. Returns `Ok(None)` if `call` got
-    /// no item or was cancelled.
+    /// Awaits `call`, which takes an item, or cancels it as `attempt` says. Counts the outcome.
     ///
     /// `on_poll` lets a workload observe a take that waits without a limit, for example to count
     /// its polls. So it runs only with `Attempt::Wait`, before each poll of `call`.
-    async fn take<T>(
+    async fn run_take<T>(
         &self,
         task: &Task,
         queue: &'static str,
         attempt: Attempt,
         call: impl Future<Output = Result<Option<T>, Error>>,
         on_poll: impl FnMut(),
-    ) -> Result<Option<T>, Error> {
+    ) -> Result<TakeOutcome<T>, Error> {
         // `until_phase` and `cancel_after_polls` each return `None` if they drop the call.
         let finished = match attempt {
             // These calls end by themselves: `call` already includes the timeout.
@@ -134,21 +144,20 @@ impl Clients {
                 until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
         };
-        let taken = match finished {
-            Some(result) => result?,
-            // The call was cancelled.
-            None => None,
+        let outcome = match finished.transpose()? {
+            Some(Some(item)) => TakeOutcome::Got(item),
+            Some(None) if matches!(attempt, Attempt::Try) => TakeOutcome::NoItem,
+            Some(None) => TakeOutcome::TimedOut,
+            None => TakeOutcome::Cancelled,
         };
-        // Coverage counters. In order: a try got an item, a try got none, a take timed out, and a
-        // take was cancelled.
-        match (attempt, &taken) {
-            (Attempt::Try, Some(_)) => task.count("tried and taken"),
-            (Attempt::Try, None) => task.count("tried in vain"),
-            (Attempt::Timeout(_), None) => task.count("not had in time"),
-            (Attempt::Cancel(_), None) => task.count("take given up"),
-            (Attempt::Timeout(_) | Attempt::Cancel(_) | Attempt::Wait, _) => {}
+        match (&outcome, attempt) {
+            (TakeOutcome::Got(_), Attempt::Try) => task.count(counter::TRY_SUCCEEDED),
+            (TakeOutcome::NoItem, _) => task.count(counter::TRY_GOT_NOTHING),
+            (TakeOutcome::TimedOut, _) => task.count(counter::TIMED_OUT),
+            (TakeOutcome::Cancelled, Attempt::Cancel(_)) => task.count(counter::TAKE_CANCELLED),
+            (TakeOutcome::Got(_) | TakeOutcome::Cancelled, _) => {}
         }
-        Ok(taken)
+        Ok(outcome)
     }
 }
 
@@ -182,7 +191,7 @@ impl Task {
     ///
     /// `roots` are the subtrees that `call` uses. The simulator may set a quota or an ACL there,
     /// which makes servers refuse requests.
-    async fn put(
+    async fn run_put(
         &self,
         roots: &[&str],
         call: impl Future<Output = Result<Put, Error>>,
@@ -193,12 +202,12 @@ impl Task {
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(call, max_polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),
-            Some(Ok(Put::Unknown)) => self.count("put perhaps"),
+            Some(Ok(Put::Unknown)) => self.count(counter::PUT_UNKNOWN),
             Some(Ok(Put::Full)) => self.count("put refused: full"),
             Some(Ok(_)) => {}
             // Fails the run, unless the client has ended or such a refusal explains the error.
             Some(Err(error)) => self.check_error(&scope, error),
-            None => self.count("put given up"),
+            None => self.count(counter::PUT_CANCELLED),
         }
         outcome
     }

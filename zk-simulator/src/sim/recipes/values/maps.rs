@@ -14,8 +14,10 @@ use zk_proto::{
 
 use super::{Decimal, INVALID_DATA, Seen, has_value};
 use crate::sim::check::exceptions::CallScope;
+use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
+use crate::sim::recipes::views::Subscriber;
 use crate::sim::{NodeState, Oracle};
 
 const MAP: &str = "/settings";
@@ -37,7 +39,7 @@ workload! {
         "seen stale",
         "seen rejected, with an older value",
         "seen rejected, without a value",
-        "seen to go",
+        counter::ENTRY_LEFT_VIEW,
         "seeded",
         "set",
         "set as expected",
@@ -69,41 +71,37 @@ impl Worker<Maps> {
     /// Subscribes to the map, checks some views, and starts over. After the last fault, the view
     /// must become up to date.
     async fn watch(self) {
-        // A worker is active until the faults end, or its client does.
-        while self.is_active() {
+        while self.may_start_work() {
             // `Decimal` is the codec, which stores a number as text.
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
-            self.follow_views(
-                // The simulator injects quotas and ACL changes. If one affects this subtree, the
-                // resulting error from `changed` does not fail the run.
-                &self.call_scope(&[MAP]),
-                MAX_CHANGES,
-                || map.current(),
-                async |previous| map.changed(previous).await,
-                |previous, seen| self.check_view(previous, seen),
-                is_up_to_date,
-            )
-            .await;
+            // An injected quota or ACL on this subtree may make `changed` fail.
+            let scope = self.call_scope(&[MAP]);
+            let subscriber = Subscriber {
+                current: || map.current(),
+                changed: async |previous| map.changed(previous).await,
+                check_change: |previous, view| self.check_view(previous, view),
+                is_newest: is_up_to_date,
+            };
+            self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
     /// Checks each entry that has changed between two consecutive views of one subscriber.
-    fn check_view(&self, previous: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
-        self.count_if(seen.is_stale(), "seen stale");
-        self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
+    fn check_view(&self, previous: &SharedMapView<u64>, view: &SharedMapView<u64>) {
+        self.count_if(view.is_stale(), "seen stale");
+        self.require(view.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {view:?}"));
         for key in KEYS {
             // `Seen` has an entry's `set_by`, value and rejection. `None` means that it is absent.
-            match (previous.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
+            match (previous.entry(key).map(Seen::of_entry), view.entry(key).map(Seen::of_entry)) {
                 (Some(old), Some(new)) if old.set_by == new.set_by => {}
                 (old, Some(new)) => {
                     self.count_if(new.is_rejected && new.value.is_none(), "seen rejected, without a value");
                     // Compares it with the data committed at `set_by`, which must not decrease.
                     self.check_viewed_value(&format!("{MAP}/{key}"), old, new);
                 }
-                // The entry has disappeared from the view.
-                (Some(_), None) => self.count("seen to go"),
+                (Some(_), None) => self.count(counter::ENTRY_LEFT_VIEW),
                 (None, None) => {}
             }
         }
@@ -144,15 +142,15 @@ impl Worker<Maps> {
     /// Writes on the basis of a view that may be outdated. Catches a `compare_and_set` that
     /// succeeds although the entry has changed since that view.
     async fn compare_and_set(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str, new: u64) {
-        let seen = map.current();
+        let view = map.current();
         // Gives other clients a chance to write.
         _ = self.sleep_up_to_ms(300).await;
-        let Some(zxid) = self.count_compare_and_set(scope, map.compare_and_set(&seen, key, &new).await) else {
+        let Some(zxid) = self.count_compare_and_set(scope, map.compare_and_set(&view, key, &new).await) else {
             // The write was not applied, or its zxid is unknown.
             return;
         };
         let path = format!("{MAP}/{key}");
-        let expected = seen.entry(key).map(MapEntry::set_by);
+        let expected = view.entry(key).map(MapEntry::set_by);
         let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, &path, zxid, expected));
         self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
     }

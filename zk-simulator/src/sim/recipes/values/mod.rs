@@ -71,8 +71,8 @@ fn has_value(node: &NodeState) -> bool {
 
 /// # Shared values and maps
 ///
-/// A `Task` is a simulated process with its client. `require` fails the run unless a condition
-/// holds. `count` only records that a run has reached a case.
+/// A `Task` is a simulated process with its client. `report_violation` fails the run.
+/// `count` only records that a run has reached a case.
 impl Task {
     /// Checks a view against the committed history and the previous view.
     ///
@@ -80,20 +80,25 @@ impl Task {
     /// show that value. If it was `INVALID_DATA` ("nonsense"), the view must report a rejection.
     /// `previous` is `None` if the previous view did not show the node.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
-        // A violation prints what the view wrongly shows, then this view and the previous one.
-        let require =
-            |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
+        // The message has the problem, then this view, then the previous one.
+        let report = |problem: &str| self.report_violation(format!("{path}: {problem}: {seen:?} behind {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
-        require(data.is_some(), "a node that was not there");
+        if data.is_none() {
+            report("a node that was not there");
+        }
         let is_invalid = data.as_deref() == Some(INVALID_DATA);
-        require(seen.is_rejected == is_invalid, "nonsense, and only that, is to be rejected");
+        if seen.is_rejected != is_invalid {
+            report("nonsense, and only that, is to be rejected");
+        }
         // Reads never go backwards, even across sessions.
-        if let Some(previous) = previous {
-            require(previous.set_by <= seen.set_by, "an older value");
+        if previous.is_some_and(|previous| seen.set_by < previous.set_by) {
+            report("an older value");
         }
         if !seen.is_rejected {
             self.count("seen");
-            require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
+            if seen.value.map(|value| Decimal.write(&value)) != data {
+                report("a value that was not there");
+            }
         } else if seen.value.is_some() {
             // The older value need not be `previous.value`: a subscriber can skip views.
             self.count("seen rejected, with an older value");
@@ -106,7 +111,9 @@ impl Task {
                 let states_between = oracle.states(path, previous.set_by, seen.set_by);
                 states_between.into_iter().any(|node| !node.is_some_and(has_value))
             });
-            require(was_absent, "an older value that was lost");
+            if !was_absent {
+                report("an older value that was lost");
+            }
         }
     }
 

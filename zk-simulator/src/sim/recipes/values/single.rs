@@ -11,7 +11,7 @@ use super::{Decimal, INVALID_DATA, Seen};
 use crate::sim::Oracle;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
-use crate::sim::recipes::views::was_swap_valid;
+use crate::sim::recipes::views::{Subscriber, was_swap_valid};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 
@@ -65,22 +65,18 @@ impl Worker<Values> {
             let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
             view.set_by() == committed_mzxid && !view.is_stale()
         };
-        // A worker is active until the faults end, or its client does.
-        while self.is_active() {
+        while self.may_start_work() {
             // `Decimal` is the codec, which stores a number as text.
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
             // An error is acceptable if the simulator injected it into a request in this scope.
             let scope = self.call_scope(&[path]);
-            // Starts at the current view, and checks each later view against the previous one.
-            self.follow_views(
-                &scope,
-                MAX_CHANGES,
-                || value.current(),
-                async |previous| value.changed(previous).await,
-                |previous, view| self.check_value_view(path, previous, view),
+            let subscriber = Subscriber {
+                current: || value.current(),
+                changed: async |previous| value.changed(previous).await,
+                check_change: |previous, view| self.check_value_view(path, previous, view),
                 is_newest,
-            )
-            .await;
+            };
+            self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;

@@ -20,7 +20,7 @@ use zk_proto::{
 };
 
 use super::{DELAY, PRIORITY, PlainScript, QUEUES};
-use crate::sim::recipes::queues::{Clients, SEQUENCE_DIGITS, check_put, item_text};
+use crate::sim::recipes::queues::{ProcessRecords, SEQUENCE_DIGITS, check_put, item_text};
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
 
@@ -93,8 +93,9 @@ pub(super) struct TakeStart {
     pub(super) session_count: usize,
 }
 
+/// What the clients have reported, and the deletions that the committed history has shown so far.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct Ledger {
     /// The items by their data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     deleted_by: BTreeMap<Entry, SessionId>,
@@ -110,7 +111,7 @@ pub(super) struct History {
     pub(super) killed: BTreeSet<u32>,
 }
 
-impl History {
+impl Ledger {
     /// Records an item that is about to be put. Returns its data.
     pub(super) fn add(&mut self, item: ItemRecord) -> String {
         let data = format!("<{}-{}>", item.process, self.items.len() + 1);
@@ -124,8 +125,7 @@ impl History {
         if !is_entry {
             return Ok(());
         }
-        // A `Deed` is a committed transaction: its session, and the paths that it changed.
-        let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
+        let Some(transaction) = oracle.transaction(change.zxid) else { return Ok(()) };
         let zxid_before = Zxid(change.zxid.0 - 1);
         match change.kind {
             WatchedEventKind::NodeDeleted => {
@@ -135,10 +135,9 @@ impl History {
                 Ok(())
             }
             WatchedEventKind::NodeCreated => {
-                // An `exact` take creates a receipt node, to learn its outcome after a lost reply.
-                // Putting the item back deletes that receipt, in the transaction that creates the
-                // new entry. So look for a receipt that existed before this transaction.
-                let mut receipts = transaction.paths.iter().filter(|path| path.contains("-receipts/"));
+                // Putting an item back deletes the take's receipt, in the transaction that creates
+                // the new entry. So look for a receipt that existed before this transaction.
+                let mut receipts = transaction.paths.iter().filter(|path| is_receipt(path));
                 let is_put_back = receipts.any(|receipt| oracle.node_at(receipt, zxid_before).is_some());
                 self.check_new_entry(change, is_put_back, oracle)
             }
@@ -160,39 +159,38 @@ impl History {
     }
 
     /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
-    /// Runs once, after the faults have ended and the clients have had time to finish. `clients`
-    /// has the sessions of each process, and the takes that still wait.
-    pub(super) fn check_at_rest(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
+    /// Runs once, after the faults have ended and the clients have had time to finish.
+    pub(super) fn check_at_rest(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
         for (data, item) in &self.items {
             // A successful put must have created a node, and one that found the queue full must
             // not.
             check_put(data, item.outcome.as_ref(), item.may_duplicate, item.paths.len())?;
         }
-        self.check_takes_match_deletions(clients, oracle)?;
-        self.check_waiting_takes(clients, oracle)?;
+        self.check_takes_match_deletions(processes, oracle)?;
+        self.check_waiting_takes(processes, oracle)?;
         QUEUES.iter().try_for_each(|queue| {
             check_none_left(oracle.children(&format!("{queue}-receipts")), "no process takes an item")
         })
     }
 
-    fn check_takes_match_deletions(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
+    fn check_takes_match_deletions(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
         for (entry, process) in &self.taken_by {
             let is_deleted = self
                 .deleted_by
                 .iter()
-                .any(|(deleted, deleter)| take_explains_deletion(clients, entry, *process, deleted, *deleter));
+                .any(|(deleted, deleter)| take_explains_deletion(processes, entry, *process, deleted, *deleter));
             ensure(is_deleted, "taken", || format!("P{process} has taken {entry:?}, which it has not deleted"))?;
         }
         for (entry, session) in &self.deleted_by {
-            let is_explained = self.is_deletion_explained(clients, entry, *session, oracle);
+            let is_explained = self.is_deletion_explained(processes, entry, *session, oracle);
             ensure(is_explained, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
         }
         Ok(())
     }
 
     /// Checks that no take waits at a queue in which an item is due.
-    fn check_waiting_takes(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
-        for take in clients.waiting_takes.all() {
+    fn check_waiting_takes(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
+        for take in processes.waiting_takes.all() {
             let queue = take.value;
             // A delayed item gets 1 s of slack, because the consumer reads its clock only now and
             // then.
@@ -207,54 +205,70 @@ impl History {
 
     /// Returns whether there is a known cause for `session` to have deleted `entry`. Without one,
     /// the queue has lost the entry's item.
-    fn is_deletion_explained(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
+    fn is_deletion_explained(
+        &self,
+        processes: &ProcessRecords,
+        entry: &Entry,
+        session: SessionId,
+        oracle: &Oracle,
+    ) -> bool {
         let is_taken = self
             .taken_by
             .iter()
-            .any(|(taken, process)| take_explains_deletion(clients, taken, *process, entry, session));
+            .any(|(taken, process)| take_explains_deletion(processes, taken, *process, entry, session));
         is_taken
             || self.maybe_taken.iter().any(|taken| entry.is_same_or_recreated(taken))
             || self.operator_deletes.contains(&*entry.path)
             || entry.was_put_back(oracle)
-            || self.may_lose_items(clients, session, oracle)
+            || self.may_lose_items(processes, session, oracle)
     }
 
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
-    fn may_lose_items(&self, clients: &Clients, session: SessionId, oracle: &Oracle) -> bool {
-        let sessions_by_process = clients.sessions.borrow();
-        // `owners` has at most one process. It is empty if no process has seen the session connect.
-        // `all` is then true, so the loss is allowed in that case too.
-        let mut owners = sessions_by_process.iter().filter(|(_, sessions)| sessions.contains(&session));
-        let was_owner_killed = owners.all(|(process, _)| self.killed.contains(process));
+    fn may_lose_items(&self, processes: &ProcessRecords, session: SessionId, oracle: &Oracle) -> bool {
+        let sessions_by_process = processes.sessions.borrow();
+        // There is no owner if no process has seen the session connect.
+        let owner = sessions_by_process.iter().find(|(_, sessions)| sessions.contains(&session));
+        let is_owner_killed_or_unknown = owner.is_none_or(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
         // Putting an item back needs the receipt, which does not outlive its session.
         let could_not_put_back = has_cancelled(CancelledTake::PutsItemBack) && !oracle.is_alive(session);
-        was_owner_killed || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
+        is_owner_killed_or_unknown || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
     }
 }
 
 /// Returns whether a reported take (`process` got `taken`) matches a committed deletion (session
 /// `deleter` removed `deleted`).
-fn take_explains_deletion(clients: &Clients, taken: &Entry, process: u32, deleted: &Entry, deleter: SessionId) -> bool {
-    deleted.is_same_or_recreated(taken) && clients.sessions_of(process).contains(&deleter)
+fn take_explains_deletion(
+    processes: &ProcessRecords,
+    taken: &Entry,
+    process: u32,
+    deleted: &Entry,
+    deleter: SessionId,
+) -> bool {
+    deleted.is_same_or_recreated(taken) && processes.sessions_of(process).contains(&deleter)
+}
+
+/// An `exact` take creates a *receipt* node, to learn its outcome after a lost reply.
+fn is_receipt(path: &str) -> bool {
+    path.contains("-receipts/")
 }
 
 pub(super) fn to_millis(at: Instant) -> i64 {
     i64::try_from(at.as_nanos() / 1_000_000).unwrap_or(i64::MAX)
 }
 
-// A `Worker` is one task of a simulated process, and `number()` identifies that process. `fail` and
-// `ensure` report a violation of the named check. `count` only records coverage.
+// A `Worker` is one task of a simulated process. `fail` and `ensure` report a violation of the
+// named check. `count` only records coverage.
 impl Worker<PlainScript> {
     /// Records an item that was taken, and checks that no other process has it.
     pub(super) fn check_taken(&self, queue: &str, item: &Item) {
         self.count("taken");
         self.note(|| format!("has taken {} of {}", item.path(), item.id()));
-        let mut history = self.shared.history.borrow_mut();
-        history.taken_by.insert(Entry::of(item), self.number());
+        let mut ledger = self.shared.ledger.borrow_mut();
+        ledger.taken_by.insert(Entry::of(item), self.process_number());
         let text = item_text(&item.data());
 
-        let Some(record) = history.items.get_mut(&text).filter(|record| record.queue == queue) else {
+        let Some(record) = ledger.items.get_mut(&text).filter(|record| record.queue == queue) else {
             return self.fail("content", format!("{} has {text:?}, which no process has put there", item.path()));
         };
         record.times_taken += 1;
@@ -283,9 +297,9 @@ impl Worker<PlainScript> {
         }
         // Kazoo's layout names its entries `entry-<priority>-<number>`.
         let is_kazoo = item.path().contains("/entry-");
-        for (data, record) in &self.shared.history.borrow().items {
+        for (data, record) in &self.shared.ledger.borrow().items {
             // Consider only puts that are known to have created exactly one entry in this session.
-            let is_own_certain_put = record.process == self.number()
+            let is_own_certain_put = record.process == self.process_number()
                 && record.queue == PRIORITY
                 && matches!(record.outcome, Some(Ok(Put::Done)))
                 && record.session_count == start.session_count
@@ -305,13 +319,13 @@ impl Worker<PlainScript> {
     /// Returns whether the entry at `path` has existed since `start`, and the client must have seen
     /// it.
     fn was_visible_since(&self, path: &str, start: TakeStart) -> bool {
-        let own_sessions = self.shared.clients.sessions_of(self.number());
+        let own_sessions = self.shared.processes.sessions_of(self.process_number());
         self.oracle(|oracle| {
             let Some(node) = oracle.node(path) else { return false };
             let has_existed = oracle.states(path, start.last_committed, oracle.last()).iter().all(Option::is_some);
             // The client's server may lag, and not yet have an entry that another session has put
             // back.
-            let is_own = oracle.deed(node.czxid).is_some_and(|txn| own_sessions.contains(&txn.session));
+            let is_own = oracle.transaction(node.czxid).is_some_and(|txn| own_sessions.contains(&txn.session));
             has_existed && (node.czxid <= start.last_seen_by_client || is_own)
         })
     }

@@ -5,8 +5,8 @@
 //! may be cancelled after the server has deleted the node. With the option `exact`, the client must
 //! then put the item back. Without it, the item may be lost.
 //!
-//! This file makes the calls and records their outcomes. [`history`] compares those with the
-//! committed transactions.
+//! This file makes the calls and records their outcomes in a `Ledger`. [`history`] compares those
+//! with the committed transactions.
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! is the `PlainScript` that all processes have in common. A run has three phases:
@@ -27,12 +27,13 @@ use zk_proto::{
     recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull},
 };
 
-use super::{Clients, FOREIGN_CHILD, KEEP_LIST_THRESHOLDS};
+use super::{FOREIGN_CHILD, KEEP_LIST_THRESHOLDS, ProcessRecords, TakeOutcome};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{CancelledTake, Entry, FifoOrder, History, ItemRecord, TakeStart, to_millis};
+use history::{CancelledTake, Entry, FifoOrder, ItemRecord, Ledger, TakeStart, to_millis};
 
 /// The queues of a run, one of each kind. Each run draws their layouts.
 const FIFO: &str = "/queues/fifo";
@@ -60,24 +61,20 @@ impl Workload for Queues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        // The cases that runs should reach. "Perhaps" is an unknown outcome, "given up" a cancelled
-        // call, and "twice on demand" a duplicate from `put_again`. "Tried" is a `try_take`, "in
-        // vain" if it got no item. "Not had in time" is a timeout, and "looked at the first" a
-        // `peek`.
         &[
             "put",
-            "put perhaps",
+            counter::PUT_UNKNOWN,
             "put refused: full",
-            "put given up",
-            "put twice on demand",
+            counter::PUT_CANCELLED,
+            counter::DUPLICATED_BY_PUT_AGAIN,
             "taken",
-            "taken perhaps",
+            counter::TAKE_UNKNOWN,
             "taken after waiting",
-            "tried and taken",
-            "tried in vain",
-            "not had in time",
-            "take given up",
-            "looked at the first",
+            counter::TRY_SUCCEEDED,
+            counter::TRY_GOT_NOTHING,
+            counter::TIMED_OUT,
+            counter::TAKE_CANCELLED,
+            counter::PEEKED,
             "put back",
             "deleted by an operator",
         ]
@@ -85,20 +82,19 @@ impl Workload for Queues {
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         // In some runs, consumers let items pile up, and then all take at once.
-        let clients = Clients { take_in_bursts: rng.once_in(6), ..Clients::default() };
+        let processes = ProcessRecords { take_in_bursts: rng.once_in(6), ..ProcessRecords::default() };
         let layout = rng.choose(&LAYOUTS);
         let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
-        PlainScript { clients, history: RefCell::default(), layout, priority_layout, keep_list_threshold }
+        PlainScript { processes, ledger: RefCell::default(), layout, priority_layout, keep_list_threshold }
             .into_application()
     }
 }
 
 struct PlainScript {
-    /// Bookkeeping, not `Client` handles: the sessions of each process, the waiting takes, and
-    /// whether takes come in bursts.
-    clients: Clients,
-    history: RefCell<History>,
+    /// The sessions of each process, the waiting takes, and whether takes come in bursts.
+    processes: ProcessRecords,
+    ledger: RefCell<Ledger>,
     layout: QueueLayout,
     priority_layout: PriorityLayout,
     /// The queue length above which a consumer reuses its child list.
@@ -114,9 +110,9 @@ impl Script for PlainScript {
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
-        let process = worker.number();
+        let process = worker.process_number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.record_sessions(process, states).await });
+        worker.spawn(async move { shared.processes.record_sessions(process, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
             // Servers delete an empty container, and a waiting take recreates it. This task stops
@@ -125,7 +121,7 @@ impl Script for PlainScript {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
-            let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
+            let min_consumers = usize::from(worker.shared.processes.take_in_bursts);
             for _ in 0..min_consumers + worker.below(3) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
@@ -133,23 +129,23 @@ impl Script for PlainScript {
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow_mut().check(change, oracle)
+        self.ledger.borrow_mut().check(change, oracle)
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow().check_at_rest(&self.clients, oracle)
+        self.ledger.borrow().check_at_rest(&self.processes, oracle)
     }
 
     fn killed(&self, process: u32) {
-        self.history.borrow_mut().killed.insert(process);
+        self.ledger.borrow_mut().killed.insert(process);
     }
 }
 
 /// The wall clock of a process, in nanoseconds since 1970.
 type WallClock = Arc<AtomicU64>;
 
-/// A queue of any kind. The macros `with_queue!` and `map_queue!` apply one expression to whichever
-/// queue is inside; `map_queue!` wraps the result again.
+/// A queue of any kind. The macros `with_queue!` and `map_queue!` take the list of its variants,
+/// and apply one expression to the `inner` queue. `map_queue!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Fifo(Queue),
@@ -159,7 +155,7 @@ enum AnyQueue {
 
 impl AnyQueue {
     /// Puts an item. Its rank is a priority, or the time in milliseconds when it is due.
-    async fn enqueue(&self, rank: i64, data: &[u8]) -> Result<Put, Error> {
+    async fn put(&self, rank: i64, data: &[u8]) -> Result<Put, Error> {
         match self {
             Self::Fifo(queue) => queue.put(data).await,
             Self::Priority(queue) => queue.put(i32::try_from(rank).unwrap_or(0), data).await,
@@ -168,6 +164,15 @@ impl AnyQueue {
                 queue.put(SystemTime::UNIX_EPOCH + due, data).await
             }
         }
+    }
+
+    /// Makes the call that `attempt` asks for. `Ok(None)` means no item, or none in time.
+    async fn take(&self, attempt: Attempt) -> Result<Option<Taken>, Error> {
+        with_queue!(self, Fifo | Priority | Delay, inner => match attempt {
+            Attempt::Try => inner.try_take().await,
+            Attempt::Timeout(limit) => inner.take_timeout(limit).await,
+            Attempt::Cancel(_) | Attempt::Wait => inner.take().await.map(Some),
+        })
     }
 }
 
@@ -190,19 +195,20 @@ impl Worker<PlainScript> {
             ),
             _ => AnyQueue::Delay(DelayQueue::new(client, name, clock).expect("the path is valid")),
         };
-        map_queue!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keep_list_threshold))
+        map_queue!(queue, Fifo | Priority | Delay, inner => inner.keep_list_above(*keep_list_threshold))
     }
 
-    /// Puts items while the worker is *active*: faults are still injected, and its client has not
-    /// ended.
+    /// Puts items until the faults or the client have ended.
     async fn produce(self, name: &'static str, queue: AnyQueue) {
-        let max_pause_ms = if self.shared.clients.take_in_bursts { 300 } else { 800 };
-        _ = self.repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(name, &queue).await).await;
+        let max_pause_ms = if self.shared.processes.take_in_bursts { 300 } else { 800 };
+        _ = self
+            .repeat_until_faults_end(Pause { max_ms: max_pause_ms }, async || self.put_once(name, &queue).await)
+            .await;
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
-    /// Puts one item with random options. Records the reported outcome, which the history later
+    /// Puts one item with random options. Records the reported outcome, which the ledger later
     /// compares with the number of nodes that were created for the item.
     async fn put_once(&self, name: &'static str, queue: &AnyQueue) {
         let rank = match name {
@@ -214,28 +220,28 @@ impl Worker<PlainScript> {
         let mut queue = queue.clone();
         if self.once_in(3) {
             // With `exact`, a put tries to find out its outcome after a lost reply.
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.exact());
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
             // `put_again` retries a put whose outcome is unknown.
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.put_again());
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.put_again());
         }
         if self.once_in(3) {
             // The put waits or fails while the queue has two items.
             let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.limit(2, when_full));
         }
-        let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
+        let item =
+            ItemRecord { queue: name, process: self.process_number(), may_duplicate, rank, ..ItemRecord::default() };
         // `add` returns unique data for the item, which is also its key in `items`.
-        let data = self.shared.history.borrow_mut().add(item);
+        let data = self.shared.ledger.borrow_mut().add(item);
         let max_polls = self.draw_poll_limit(CANCEL_PUT);
-        // `self.put` awaits `enqueue`, or cancels it after `max_polls` polls or at shutdown and
-        // returns `None`. An error fails the run, unless the client has ended, or a quota or ACL
-        // that the simulator has set on this queue caused the error.
-        let outcome = self.put(&[name], queue.enqueue(rank, data.as_bytes()), max_polls).await;
-        if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
-            self.count_if(item.times_put > 1, "put twice on demand");
+        // `None` means cancelled, after `max_polls` polls or at shutdown. An error fails the run,
+        // unless the client has ended, or an injected quota or ACL on this queue explains it.
+        let outcome = self.run_put(&[name], queue.put(rank, data.as_bytes()), max_polls).await;
+        if let Some(item) = self.shared.ledger.borrow_mut().items.get_mut(&data) {
+            self.count_if(item.times_put > 1, counter::DUPLICATED_BY_PUT_AGAIN);
             item.outcome = outcome;
             // Lets `check_priority_order` tell whether a later take is in the same session.
             item.session_count = self.session_count();
@@ -250,7 +256,8 @@ impl Worker<PlainScript> {
             // Once faults have ended, consumers drain the queue without pauses or interference.
             if !self.have_faults_ended() {
                 self.interfere(name, &base_queue).await;
-                if let Err(ClientEnded) = self.shared.clients.sleep_between_takes(&self, Pause { max_ms: 600 }).await {
+                if let Err(ClientEnded) = self.shared.processes.sleep_between_takes(&self, Pause { max_ms: 600 }).await
+                {
                     break;
                 }
             }
@@ -259,7 +266,7 @@ impl Worker<PlainScript> {
     }
 
     /// Makes one take with random options. Checks a returned item, and records an unknown outcome
-    /// or a cancellation. The history needs those records to tell an allowed loss from a bug.
+    /// or a cancellation. The ledger needs those records to tell an allowed loss from a bug.
     async fn take_once(
         &self,
         name: &'static str,
@@ -278,29 +285,20 @@ impl Worker<PlainScript> {
         };
         let attempt = self.draw_take();
         let mut polls = 0;
-        // The call under test. It gives `Ok(None)` if a try finds no item, or a timeout passes.
-        let call = async {
-            with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
-                Attempt::Try => queue.try_take().await,
-                Attempt::Timeout(limit) => queue.take_timeout(limit).await,
-                Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
-            })
-        };
+        // A waiting take has no time limit. With a frozen wall clock, it could wait forever for a
+        // delayed item to become due.
         let on_poll = || {
             polls += 1;
             update_clock();
         };
-        // `take` awaits `call`, or cancels it as `attempt` says, which also gives `Ok(None)`. It
-        // runs `on_poll` only for `Wait`. That take has no limit, so with a frozen wall clock it
-        // could wait forever for a delayed item to become due.
-        let take = self.shared.clients.take(self, name, attempt, call, on_poll);
-        // Returns early if the take failed. `checked_call` then fails the run too, unless the
-        // client has ended, or a quota or ACL that the simulator has set on this queue caused the
-        // error.
-        let Some(item_if_any) = self.checked_call(&[name], take).await else { return };
-        self.count_if(item_if_any.is_some() && polls > MAX_POLLS_WITHOUT_WAITING, "taken after waiting");
-        match item_if_any {
-            Some(Taken::Item(item)) => {
+        let take = self.shared.processes.run_take(self, name, attempt, queue.take(attempt), on_poll);
+        // An error fails the run, unless the client has ended, or an injected quota or ACL on this
+        // queue explains it.
+        let Some(outcome) = self.checked_call(&[name], take).await else { return };
+        let has_waited = matches!(outcome, TakeOutcome::Got(_)) && polls > MAX_POLLS_WITHOUT_WAITING;
+        self.count_if(has_waited, "taken after waiting");
+        match outcome {
+            TakeOutcome::Got(Taken::Item(item)) => {
                 // For the delay queue, this also checks that the item is due.
                 self.check_taken(name, &item);
                 if is_ordered && name == FIFO {
@@ -309,19 +307,15 @@ impl Worker<PlainScript> {
                     self.check_priority_order(&item, start);
                 }
             }
-            Some(Taken::Unknown(item)) => {
-                self.count("taken perhaps");
-                self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
+            TakeOutcome::Got(Taken::Unknown(item)) => {
+                self.count(counter::TAKE_UNKNOWN);
+                self.shared.ledger.borrow_mut().maybe_taken.insert(Entry::of(&item));
             }
-            // A take that timed out or was dropped may already have deleted an item's node.
-            None => match attempt {
-                Attempt::Try => {}
-                // To the history, `PutsItemBack` means "must not lose the item while the session
-                // lives". `take_timeout` promises that even without `exact`.
-                Attempt::Timeout(_) => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
-                // `Wait` is dropped too, when the run ends.
-                Attempt::Cancel(_) | Attempt::Wait => self.record_cancelled_take(start, if_cancelled),
-            },
+            TakeOutcome::NoItem => {}
+            // In these two cases, the take may already have deleted an item's node. `take_timeout`
+            // promises not to lose the item while the session lives, even without `exact`.
+            TakeOutcome::TimedOut => self.record_cancelled_take(start, CancelledTake::PutsItemBack),
+            TakeOutcome::Cancelled => self.record_cancelled_take(start, if_cancelled),
         }
     }
 
@@ -330,15 +324,15 @@ impl Worker<PlainScript> {
         let is_exact = self.once_in(2);
         let is_ordered = !self.once_in(6);
         if is_exact {
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.exact());
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.exact());
         }
         if !is_ordered {
             // `among(3)` allows any of the first three items.
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.among(3));
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.among(3));
         }
         if self.once_in(6) {
             // `in_turn` makes consumers wait at a lock.
-            queue = map_queue!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
+            queue = map_queue!(queue, Fifo | Priority | Delay, inner => inner.in_turn());
         }
         let if_cancelled = if is_exact { CancelledTake::PutsItemBack } else { CancelledTake::MayLoseItem };
         TakeOptions { queue, if_cancelled, is_ordered }
@@ -348,12 +342,12 @@ impl Worker<PlainScript> {
     async fn interfere(&self, name: &str, queue: &AnyQueue) {
         match self.below(12) {
             0 => {
-                let Ok(Some(item)) = with_queue!(queue, Fifo | Priority | Delay, queue => queue.peek().await) else {
+                let Ok(Some(item)) = with_queue!(queue, Fifo | Priority | Delay, inner => inner.peek().await) else {
                     return;
                 };
-                self.count("looked at the first");
+                self.count(counter::PEEKED);
                 if self.once_in(3) {
-                    self.shared.history.borrow_mut().operator_deletes.insert(item.path().to_owned());
+                    self.shared.ledger.borrow_mut().operator_deletes.insert(item.path().to_owned());
                     self.delete_as_operator(item.path(), "deleted by an operator").await;
                 }
             }
@@ -365,14 +359,14 @@ impl Worker<PlainScript> {
 
     /// Returns how many sessions the process has had.
     fn session_count(&self) -> usize {
-        self.shared.clients.sessions_of(self.number()).len()
+        self.shared.processes.sessions_of(self.process_number()).len()
     }
 
     /// Records the take for each session that it may have used.
     fn record_cancelled_take(&self, start: TakeStart, take: CancelledTake) {
         // If the take started in the process's third session, skip the first two.
         let ended_before_take = start.session_count.saturating_sub(1);
-        let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(ended_before_take);
-        self.shared.history.borrow_mut().cancelled_takes.extend(sessions.map(|session| (session, take)));
+        let sessions = self.shared.processes.sessions_of(self.process_number()).into_iter().skip(ended_before_take);
+        self.shared.ledger.borrow_mut().cancelled_takes.extend(sessions.map(|session| (session, take)));
     }
 }

@@ -15,10 +15,11 @@ use zk_proto::{
 };
 
 use super::{QueuePaths, WorkScript};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::queues::{SEQUENCE_DIGITS, item_text};
 use crate::sim::recipes::script::Worker;
 
-// `self.shared` is common to all simulated processes. Its `history` records their puts,
+// `self.shared` is common to all simulated processes. Its `ledger` records their puts,
 // acknowledgements and operator deletes. `QueuePaths` names the parents of a queue's entries and
 // claims.
 impl Worker<WorkScript> {
@@ -47,13 +48,13 @@ impl Worker<WorkScript> {
 
     /// Returns the path and `czxid` of each entry that has existed without a claim since `zxid`.
     fn entries_unclaimed_since(&self, paths: &QueuePaths, zxid: Zxid) -> Vec<(String, Zxid)> {
-        let history = self.shared.history.borrow();
+        let ledger = self.shared.ledger.borrow();
         let mut unclaimed = Vec::new();
         self.oracle(|oracle| {
             for entry in oracle.children(&paths.entries) {
                 let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
                 // The test also creates children that are not items, which the queue must ignore.
-                let holds_item = history.items.contains_key(&item_text(oracle.data(entry)));
+                let holds_item = ledger.items.contains_key(&item_text(oracle.data(entry)));
                 // `states` lists a node's states between two zxids, with `None` where it was
                 // absent.
                 let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
@@ -84,17 +85,16 @@ impl Worker<WorkScript> {
     /// the same `marker-` node, so that only one succeeds.
     fn was_claimed_in_batch(&self, claim: &str) -> bool {
         self.oracle(|oracle| {
-            // `deed` looks up a committed transaction by its zxid.
-            let transaction = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
+            let transaction = oracle.node(claim).and_then(|node| oracle.transaction(node.czxid));
             transaction.is_some_and(|transaction| transaction.paths.iter().any(|path| path.contains("/marker-")))
         })
     }
 
     /// Checks that an acknowledged item is not delivered again, except in two known races.
     fn check_not_acked_before(&self, delivery: &Delivery) {
-        let history = self.shared.history.borrow();
+        let ledger = self.shared.ledger.borrow();
         let entry = delivery.item().path();
-        let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
+        let is_acked = ledger.acked.contains(&(entry.to_owned(), delivery.item().id()));
 
         // With a delivery limit (`divert_after`), the queue counts how often an item is claimed.
         // The worker rewrites the entry whenever it claims it, so the entry's version is the count.
@@ -102,11 +102,11 @@ impl Worker<WorkScript> {
         // Race 1: an operator deletes worker A's claim, and worker B claims the item. A has not
         // noticed, and acknowledges it. If claims are counted, this cannot happen: B has raised the
         // entry's version, so A's delete fails.
-        let former_holder_can_ack = !counts_claims && history.operator_deletes.contains(delivery.claim());
+        let former_holder_can_ack = !counts_claims && ledger.operator_deletes.contains(delivery.claim());
         // Race 2, a documented limit of `divert_after`: a worker reads an entry. The queue is then
         // deleted and recreated, and a new entry gets the same name and version. The worker claims
         // the new entry, but delivers the old item.
-        let is_new_entry = counts_claims && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
+        let is_new_entry = counts_claims && self.committed_czxid(entry).is_some_and(|id| id != delivery.item().id());
         if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));
         }
@@ -123,19 +123,18 @@ impl Worker<WorkScript> {
             other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
         });
         let Some(other) = other else { return };
-        if !self.shared.history.borrow().operator_deletes.contains(other.claim()) {
+        if !self.shared.ledger.borrow().operator_deletes.contains(other.claim()) {
             self.fail("two claims", format!("{entry} is held by two live sessions, one of them {session}"));
         }
     }
 
     /// Marks an item as delivered. It must have been put into this queue, and with this key if any.
     fn record_delivered_item(&self, paths: &QueuePaths, item: &Item) {
-        let mut history = self.shared.history.borrow_mut();
+        let mut ledger = self.shared.ledger.borrow_mut();
         let entry = item.path();
         let text = item_text(&item.data());
-        // `record.id` is the key that the producer chose, and is unrelated to `Item::id`.
-        match history.items.get_mut(&text) {
-            Some(record) if record.queue == paths.queue && (record.id.is_none() || record.id == item.key()) => {
+        match ledger.items.get_mut(&text) {
+            Some(record) if record.queue == paths.queue && (record.key.is_none() || record.key == item.key()) => {
                 // Redelivery is legal for an item that was not acknowledged, so only count it.
                 self.count_if(record.was_delivered, "delivered again");
                 record.was_delivered = true;
@@ -143,32 +142,41 @@ impl Worker<WorkScript> {
             _ => self.fail("content", format!("{entry} has {text:?}, which no process has put there")),
         }
         // `serial` counts puts and deliveries. It goes into the next item's data to make it unique.
-        history.serial += 1;
+        ledger.serial += 1;
     }
 
     /// Records an acknowledged entry, and checks that it is gone.
     pub(super) fn check_acked(&self, entry: String, czxid: Zxid) {
         self.count("acked");
-        self.ensure(self.czxid_of(&entry) != Some(czxid), "acked", || format!("{entry} was acked, and is there"));
-        self.shared.history.borrow_mut().acked.insert((entry, czxid));
+        self.ensure(self.committed_czxid(&entry) != Some(czxid), "acked", || {
+            format!("{entry} was acked, and is there")
+        });
+        self.shared.ledger.borrow_mut().acked.insert((entry, czxid));
     }
 
-    /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
-    /// operator interfered. A refusal is possible even after the faults have stopped, because the
+    /// Checks that an acknowledgement has failed for a reason: the session has ended, or an
+    /// operator interfered. A failure is possible even after the faults have stopped, because the
     /// session may have ended earlier without the client knowing.
     ///
-    /// `refused` is any result but `Done`. `czxid` is that of `entry`. `session` made the claim.
-    pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, czxid: Zxid, claim: &str, session: SessionId) {
-        let history = self.shared.history.borrow();
+    /// `settled` is any result but `Done`. `czxid` is that of `entry`. `session` made the claim.
+    pub(super) fn check_failed_ack(
+        &self,
+        settled: &Settled,
+        entry: &str,
+        czxid: Zxid,
+        claim: &str,
+        session: SessionId,
+    ) {
+        let ledger = self.shared.ledger.borrow();
         let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
-        let operator_deleted = |path| history.operator_deletes.contains(path);
+        let operator_deleted = |path| ledger.operator_deletes.contains(path);
         let was_hidden_by_acl = |path| self.oracle(|oracle| oracle.was_hidden_since(path, czxid));
-        let (counter, is_allowed) = match refused {
+        let (counter, is_allowed) = match settled {
             // The claim was lost before the acknowledgement, which has changed nothing.
             Settled::ClaimLost => ("ack refused", has_session_ended || operator_deleted(claim)),
             // After a lost reply, an ACL may hide whether the entry or the claim is gone.
             Settled::Unknown => {
-                ("acked perhaps", has_session_ended || was_hidden_by_acl(entry) || was_hidden_by_acl(claim))
+                (counter::ACK_UNKNOWN, has_session_ended || was_hidden_by_acl(entry) || was_hidden_by_acl(claim))
             }
             // A later holder or an operator has deleted the entry.
             Settled::Gone => {
@@ -178,7 +186,7 @@ impl Worker<WorkScript> {
         };
         self.count(counter);
         self.ensure(is_allowed, "refused", || {
-            format!("{entry}: {refused:?}, with {claim} in hand and {session} alive")
+            format!("{entry}: {settled:?}, with {claim} in hand and {session} alive")
         });
     }
 }

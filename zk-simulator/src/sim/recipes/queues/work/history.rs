@@ -18,8 +18,8 @@ use crate::sim::{Change, Oracle, Violation, report::ensure};
 #[derive(Default)]
 pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
-    /// The id by which clients can remove the item from its queue, if it has one.
-    pub(super) id: Option<&'static str>,
+    /// Only in an `IdQueue`: the id that the producer chose, by which clients can remove the item.
+    pub(super) key: Option<&'static str>,
     /// Whether the process allowed it to be put twice.
     pub(super) may_duplicate: bool,
     /// The result of the put, or `None` if it is pending or was cancelled.
@@ -31,21 +31,22 @@ pub(super) struct ItemRecord {
     pub(super) was_diverted: bool,
 }
 
+/// What the clients have done and reported, for comparison with the committed history.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct Ledger {
     /// What the clients have reported about each item, by the item's data.
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// The path and `czxid` of each entry that was acknowledged successfully.
     pub(super) acked: BTreeSet<(String, Zxid)>,
     /// Entries and claims that a simulated operator tried to delete, without using the recipe.
     pub(super) operator_deletes: BTreeSet<String>,
-    /// The ids that clients have tried to remove. Such items may disappear undelivered.
-    pub(super) removed_ids: BTreeSet<&'static str>,
+    /// The keys that clients have tried to remove. Such items may disappear undelivered.
+    pub(super) removed_keys: BTreeSet<&'static str>,
     /// The number of puts and deliveries, which makes the data of an item unique.
     pub(super) serial: u64,
 }
 
-impl History {
+impl Ledger {
     /// Records an item that a process is about to put. Returns its data.
     pub(super) fn add(&mut self, process: u32, item: ItemRecord) -> String {
         self.serial += 1;
@@ -83,10 +84,9 @@ impl History {
             // With `max_claims`, a worker raises the entry's version by one whenever it claims it.
             let claims =
                 moved_from.as_deref().and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
-            // Only a queue with `max_claims` diverts items, so the zeros are mere fallbacks.
-            let max_claims = max_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
             // The count includes the claim of the worker that diverts the item.
-            let has_too_many_claims = claims.is_some_and(|claims| claims > max_claims);
+            let allowed_claims = i64::from(max_claims.unwrap_or(0));
+            let has_too_many_claims = claims.is_some_and(|claims| i64::from(claims) > allowed_claims);
             ensure(has_too_many_claims, "diverted", || format!("{} is there after {claims:?} claims", change.path))?;
         } else if is_entry && moved_from.is_none() {
             // A new entry is a put, unless it replaces an old entry, as in a requeue.
@@ -111,8 +111,7 @@ impl History {
         if !has_known_item {
             return Ok(());
         }
-        // `deed` looks up a committed transaction.
-        let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
+        let Some(transaction) = oracle.transaction(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         // `None` means that the entry had no claim.
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
@@ -136,7 +135,7 @@ impl History {
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
             // No worker may still be waiting in `take` while its queue has an item.
             // A take's `value` is the path of its queue.
-            let waiting_take = script.clients.waiting_takes.all().into_iter().find(|take| take.value == queue);
+            let waiting_take = script.processes.waiting_takes.all().into_iter().find(|take| take.value == queue);
             if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
             }
@@ -146,7 +145,7 @@ impl History {
             // At rest, no worker is processing an item, so any remaining claim has leaked.
             check_none_left(claims, "no client works")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
-                let is_removed = item.id.is_some_and(|id| self.removed_ids.contains(id));
+                let is_removed = item.key.is_some_and(|key| self.removed_keys.contains(key));
                 let is_accounted_for =
                     item.was_delivered || item.was_diverted || is_removed || entries.contains_key(text);
                 ensure(item.times_put == 0 || is_accounted_for, "lost", || {
@@ -164,7 +163,7 @@ impl History {
 /// Returns the path of the entry that transaction `zxid` has deleted, if any.
 fn entry_deleted_by(zxid: Zxid, script: &WorkScript, oracle: &Oracle) -> Option<String> {
     let zxid_before = Zxid(zxid.0 - 1);
-    let transaction = oracle.deed(zxid)?;
+    let transaction = oracle.transaction(zxid)?;
     let entry: &str = transaction.paths.iter().find(|path| {
         let is_deleted = oracle.node_at(path, zxid_before).is_some() && oracle.node_at(path, zxid).is_none();
         is_deleted && script.paths.iter().any(|queue| path::parent(path) == Some(&queue.entries))

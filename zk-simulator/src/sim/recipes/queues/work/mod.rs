@@ -6,8 +6,8 @@
 //!
 //! [`history`] and [`deliveries`] have the checks. A run has three phases:
 //!
-//! 1. Faults are injected, and clients are *active*: producers put items. Consumers work on an item
-//!    for a random time, and then *settle* it: they acknowledge it or give it back.
+//! 1. Faults are injected, and producers put items. Consumers work on an item for a random time,
+//!    and then *settle* it: they acknowledge it or give it back.
 //! 2. Faults have ended. Producers stop, and consumers acknowledge each item at once, to drain the
 //!    queues. The run then comes to *rest*, and `check_at_rest` runs once.
 //! 3. At shutdown, waiting calls are cancelled, and clients close.
@@ -27,12 +27,13 @@ use zk_proto::{
     recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
 };
 
-use super::{Clients, KEEP_LIST_THRESHOLDS};
+use super::{KEEP_LIST_THRESHOLDS, ProcessRecords, TakeOutcome};
+use crate::sim::recipes::counter;
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{History, ItemRecord};
+use history::{ItemRecord, Ledger};
 
 /// A plain work queue, and one with ids for its items.
 const PLAIN: &str = "/work/plain";
@@ -54,22 +55,21 @@ impl Workload for WorkQueues {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        // "Perhaps" is an unknown outcome, "given up" a cancellation, "not had in time" a timeout.
         &[
             "put",
-            "put perhaps",
+            counter::PUT_UNKNOWN,
             "put several",
-            "put given up",
+            counter::PUT_CANCELLED,
             "delivered",
             "delivered again",
             "claimed with a marker",
-            "tried and taken",
-            "tried in vain",
-            "not had in time",
-            "take given up",
+            counter::TRY_SUCCEEDED,
+            counter::TRY_GOT_NOTHING,
+            counter::TIMED_OUT,
+            counter::TAKE_CANCELLED,
             "acked",
             "ack refused",
-            "acked perhaps",
+            counter::ACK_UNKNOWN,
             "acked, but gone",
             "nacked",
             "dropped",
@@ -93,10 +93,11 @@ impl Workload for WorkQueues {
         // an optimization: a consumer that has lost a race tries several entries at a time, and a
         // *marker* node ensures that it gets only one. Runs with `max_claims` have that
         // optimization turned off, so they need no bursts.
-        let clients = Clients { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
-        let history = RefCell::default();
+        let processes =
+            ProcessRecords { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..ProcessRecords::default() };
+        let ledger = RefCell::default();
         let unsettled = Registry::default();
-        WorkScript { clients, history, unsettled, paths, layout, keep_list_threshold, max_claims }.into_application()
+        WorkScript { processes, ledger, unsettled, paths, layout, keep_list_threshold, max_claims }.into_application()
     }
 }
 
@@ -126,8 +127,8 @@ impl QueuePaths {
 
 struct WorkScript {
     /// The sessions of each process, the waiting takes, and whether takes come in bursts.
-    clients: Clients,
-    history: RefCell<History>,
+    processes: ProcessRecords,
+    ledger: RefCell<Ledger>,
     /// The deliveries that consumers are working on.
     unsettled: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
@@ -146,9 +147,9 @@ impl Script for WorkScript {
 
     fn start(worker: Worker<Self>) {
         let shared = worker.shared.clone();
-        let process = worker.number();
+        let process = worker.process_number();
         let states = worker.client.states();
-        worker.spawn(async move { shared.clients.record_sessions(process, states).await });
+        worker.spawn(async move { shared.processes.record_sessions(process, states).await });
         for (queue_index, paths) in worker.shared.paths.iter().enumerate() {
             // Servers delete empty containers, and consumers recreate them. That cycle would keep
             // the run from coming to rest.
@@ -160,7 +161,7 @@ impl Script for WorkScript {
                 worker.spawn(worker.clone().produce(queue_index, queue.clone()));
             }
             // A burst needs consumers that race each other, so each process then has at least one.
-            let min_consumers = usize::from(worker.shared.clients.take_in_bursts);
+            let min_consumers = usize::from(worker.shared.processes.take_in_bursts);
             let consumers = min_consumers + worker.below(3);
             for _ in 0..consumers {
                 worker.spawn(worker.clone().consume(queue_index, queue.clone()));
@@ -169,16 +170,16 @@ impl Script for WorkScript {
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow_mut().check(self, change, oracle)
+        self.ledger.borrow_mut().check(self, change, oracle)
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        self.history.borrow().check_at_rest(self, oracle)
+        self.ledger.borrow().check_at_rest(self, oracle)
     }
 }
 
-/// A queue of either kind. The macros `with_queue!` and `map_queue!` apply one expression to
-/// whichever queue is inside; `map_queue!` wraps the result again.
+/// A queue of either kind. The macros `with_queue!` and `map_queue!` take the list of its variants,
+/// and apply one expression to the `inner` queue. `map_queue!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Plain(WorkQueue),
@@ -193,18 +194,18 @@ impl Worker<WorkScript> {
             ),
             _ => AnyQueue::Ids(IdQueue::new(&self.client, name).expect("the path is valid")),
         };
-        let queue = map_queue!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keep_list_threshold));
+        let queue = map_queue!(queue, Plain | Ids, inner => inner.keep_list_above(self.shared.keep_list_threshold));
         match self.shared.max_claims {
-            Some(claims) => map_queue!(queue, Plain | Ids, queue => queue.divert_after(claims)),
+            Some(claims) => map_queue!(queue, Plain | Ids, inner => inner.divert_after(claims)),
             None => queue,
         }
     }
 
     async fn produce(self, queue_index: usize, queue: AnyQueue) {
         // Faster puts let more items pile up before a burst.
-        let max_pause_ms = if self.shared.clients.take_in_bursts { 400 } else { 1_000 };
+        let max_pause_ms = if self.shared.processes.take_in_bursts { 400 } else { 1_000 };
         _ = self
-            .repeat_while_active(Pause { max_ms: max_pause_ms }, async || self.put_once(queue_index, &queue).await)
+            .repeat_until_faults_end(Pause { max_ms: max_pause_ms }, async || self.put_once(queue_index, &queue).await)
             .await;
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
@@ -214,17 +215,17 @@ impl Worker<WorkScript> {
         let mut queue = queue.clone();
         let resolves_lost_reply = self.once_in(3);
         if resolves_lost_reply {
-            queue = map_queue!(queue, Plain | Ids, queue => queue.exact());
+            queue = map_queue!(queue, Plain | Ids, inner => inner.exact());
         }
         let may_duplicate = self.once_in(5);
         if may_duplicate {
             // `put_again` retries a put whose outcome is unknown.
-            queue = map_queue!(queue, Plain | Ids, queue => queue.put_again());
+            queue = map_queue!(queue, Plain | Ids, inner => inner.put_again());
         }
         let (texts, outcome) = self.put_new_items(&self.shared.paths[queue_index], &queue, may_duplicate).await;
         for text in texts {
             // A filler item (see `put_new_items`) has no record.
-            if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
+            if let Some(item) = self.shared.ledger.borrow_mut().items.get_mut(&text) {
                 item.outcome.clone_from(&outcome);
             }
         }
@@ -237,31 +238,30 @@ impl Worker<WorkScript> {
         queue: &AnyQueue,
         may_duplicate: bool,
     ) -> (Vec<String>, Option<Result<Put, Error>>) {
-        // Records an item, and returns unique data for it. Only items of an `IdQueue` have an `id`.
-        let add_item = |id| {
-            let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
-            self.shared.history.borrow_mut().add(self.number(), item)
+        // Records an item, and returns unique data for it. Only items of an `IdQueue` have a key.
+        let add_item = |key| {
+            let item = ItemRecord { queue: paths.queue, key, may_duplicate, ..ItemRecord::default() };
+            self.shared.ledger.borrow_mut().add(self.process_number(), item)
         };
-        // Below, `queue.put` and its variants are the calls under test. `self.put` is the
-        // simulator's wrapper: it awaits the call, and cancels it after `max_polls` polls. One put
-        // in ten gets such a limit. An error fails the run, unless the client has ended, or a quota
-        // or ACL injected on `paths.queue` has refused the call.
+        // `run_put` cancels the call after this many polls. An error fails the run, unless the
+        // client has ended, or an injected quota or ACL on `paths.queue` explains it.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 10, max_polls: 10 });
         match queue {
             AnyQueue::Ids(queue) => {
                 let id = self.choose(&IDS);
                 let text = add_item(Some(id));
-                let outcome = self.put(&[paths.queue], queue.put(id, text.as_bytes()), max_polls).await;
+                let outcome = self.run_put(&[paths.queue], queue.put(id, text.as_bytes()), max_polls).await;
                 (vec![text], outcome)
             }
             AnyQueue::Plain(queue) if self.once_in(4) => {
                 // Curator's layouts, which have no `entries` node, write both items into one entry.
-                // The history tracks one item per entry, so the second is only a filler.
+                // The ledger tracks one item per entry, so the second is only a filler.
                 let shares_entry = !paths.entries.ends_with("/entries");
                 let first = add_item(None);
                 let second = if shares_entry { "besides".to_owned() } else { add_item(None) };
-                let outcome =
-                    self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), max_polls).await;
+                let outcome = self
+                    .run_put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), max_polls)
+                    .await;
                 self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
                 (vec![first, second], outcome)
             }
@@ -269,7 +269,7 @@ impl Worker<WorkScript> {
                 let text = add_item(None);
                 let priority = self.choose(&[1, 5, 200]);
                 let outcome =
-                    self.put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), max_polls).await;
+                    self.run_put(&[paths.queue], queue.put_with_priority(priority, text.as_bytes()), max_polls).await;
                 (vec![text], outcome)
             }
         }
@@ -280,7 +280,7 @@ impl Worker<WorkScript> {
         let paths = &self.shared.paths[queue_index];
         let is_ordered = !self.once_in(4);
         // An unordered consumer takes any of the first three items.
-        let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, queue => queue.among(3)) };
+        let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, inner => inner.among(3)) };
         while self.should_keep_taking() {
             let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
             // If the client has ended while it worked on the item, skip the rest of this round. In
@@ -295,7 +295,8 @@ impl Worker<WorkScript> {
                 if self.once_in(10) {
                     self.take_dead_letter(&queue).await;
                 }
-                if let Err(ClientEnded) = self.shared.clients.sleep_between_takes(&self, Pause { max_ms: 500 }).await {
+                if let Err(ClientEnded) = self.shared.processes.sleep_between_takes(&self, Pause { max_ms: 500 }).await
+                {
                     break;
                 }
             }
@@ -309,21 +310,19 @@ impl Worker<WorkScript> {
         let session = self.client.session();
         let attempt = self.draw_take();
         let call = async {
-            with_queue!(queue, Plain | Ids, queue => match attempt {
-                Attempt::Try => queue.try_take().await,
-                Attempt::Timeout(limit) => queue.take_timeout(limit).await,
-                Attempt::Cancel(_) | Attempt::Wait => queue.take().await.map(Some),
+            with_queue!(queue, Plain | Ids, inner => match attempt {
+                Attempt::Try => inner.try_take().await,
+                Attempt::Timeout(limit) => inner.take_timeout(limit).await,
+                Attempt::Cancel(_) | Attempt::Wait => inner.take().await.map(Some),
             })
         };
         // The scope lets `check_error` find the refusals that were injected into this call.
         let scope = self.call_scope(&[paths.queue]);
-        // `clients.take` awaits `call`, and drops it part-way for `Attempt::Cancel`. It offers a
-        // hook for each poll of a waiting take, which this workload does not need.
         let ignore_polls = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
         // guarantees that only within one session.
-        match self.shared.clients.take(self, paths.queue, attempt, call, ignore_polls).await {
-            Ok(Some(delivery)) => {
+        match self.shared.processes.run_take(self, paths.queue, attempt, call, ignore_polls).await {
+            Ok(TakeOutcome::Got(delivery)) => {
                 let is_same_session = session == Some(delivery.session());
                 if is_ordered && is_same_session {
                     self.check_order(paths, delivery.item(), zxid_before);
@@ -331,13 +330,13 @@ impl Worker<WorkScript> {
                 self.process_delivery(paths, delivery).await;
                 return true;
             }
-            // The take found no item, timed out, or was cancelled.
-            Ok(None) => {
+            Ok(TakeOutcome::NoItem) => {
                 let is_same_session = session.is_some() && self.client.session() == session;
-                if matches!(attempt, Attempt::Try) && is_same_session {
+                if is_same_session {
                     self.check_nothing_was_free(paths, zxid_before);
                 }
             }
+            Ok(TakeOutcome::TimedOut | TakeOutcome::Cancelled) => {}
             Err(error) => self.check_error(&scope, &error),
         }
         false
@@ -346,7 +345,7 @@ impl Worker<WorkScript> {
     async fn remove_by_id(&self, queue: &AnyQueue) {
         let AnyQueue::Ids(queue) = queue else { return };
         let id = self.choose(&IDS);
-        self.shared.history.borrow_mut().removed_ids.insert(id);
+        self.shared.ledger.borrow_mut().removed_keys.insert(id);
         self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
     }
 
@@ -373,7 +372,7 @@ impl Worker<WorkScript> {
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
         let work_time = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
         // A burst is short, so the work must be short too.
-        let work_time = if self.shared.clients.take_in_bursts { work_time / 50 } else { work_time };
+        let work_time = if self.shared.processes.take_in_bursts { work_time / 50 } else { work_time };
         if let Ok(loss) = self.client.timeout(work_time, unsettled.lost()).await {
             self.count_loss(loss);
         }
@@ -407,7 +406,7 @@ impl Worker<WorkScript> {
             1 => (delivery.item().path(), "item deleted by an operator"),
             _ => return,
         };
-        self.shared.history.borrow_mut().operator_deletes.insert(path.to_owned());
+        self.shared.ledger.borrow_mut().operator_deletes.insert(path.to_owned());
         self.delete_as_operator(path, counter).await;
     }
 
@@ -421,8 +420,8 @@ impl Worker<WorkScript> {
             Ok(Settled::Done) => self.check_acked(entry, czxid),
             // The reply was lost, and a server has refused the resent ack. The first server may
             // still forward the original to the leader, so the client cannot know the outcome.
-            Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
-            Ok(refused) => self.check_refusal(&refused, &entry, czxid, &claim, session),
+            Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count(counter::ACK_UNKNOWN),
+            Ok(settled) => self.check_failed_ack(&settled, &entry, czxid, &claim, session),
             Err(error) => self.check_error(&scope, &error),
         }
     }

@@ -1,0 +1,36 @@
+//! Coverage counters whose labels do not explain themselves. The labels appear in reports and in
+//! [`Workload::counters`](crate::sim::Workload::counters). Workloads spell out all other labels.
+
+// Attempts to acquire a lock or to take an item. An acquire ends with its session only with
+// `stay_in_session`.
+pub(super) const TRY_SUCCEEDED: &str = "tried and taken";
+pub(super) const TRY_GOT_NOTHING: &str = "tried in vain";
+pub(super) const TIMED_OUT: &str = "not had in time";
+pub(super) const ACQUIRE_CANCELLED: &str = "given up";
+pub(super) const ACQUIRE_ENDED_WITH_SESSION: &str = "stayed in its session";
+
+// Guards.
+pub(super) const HELD_AGAIN_AFTER_DOUBT: &str = "held after all";
+pub(super) const NODE_SURVIVED_TRY_ACQUIRE: &str = "kept its node beside tries";
+pub(super) const DOWNGRADED: &str = "went on as reader";
+pub(super) const DOWNGRADE_FAILED: &str = "could not go on as reader";
+pub(super) const DOWNGRADE_CANCELLED: &str = "gave up going on as reader";
+
+// Queues.
+pub(super) const PUT_UNKNOWN: &str = "put perhaps";
+pub(super) const PUT_CANCELLED: &str = "put given up";
+pub(super) const DUPLICATED_BY_PUT_AGAIN: &str = "put twice on demand";
+pub(super) const TAKE_UNKNOWN: &str = "taken perhaps";
+pub(super) const TAKE_CANCELLED: &str = "take given up";
+pub(super) const PEEKED: &str = "looked at the first";
+pub(super) const ACK_UNKNOWN: &str = "acked perhaps";
+
+// Numbers and updates.
+pub(super) const ADDED_EXACTLY_ONCE: &str = "added once";
+pub(super) const UNKNOWN_DESPITE_EXACTLY_ONCE: &str = "unknown, of what was to be once";
+pub(super) const ADDED_CONCURRENTLY: &str = "added beside others";
+pub(super) const CONCURRENT_ADD_UNKNOWN: &str = "unknown beside others";
+pub(super) const LOGGED_WITH_UNIQUE_WRITES: &str = "logged by a telling write";
+
+// Shared maps.
+pub(super) const ENTRY_LEFT_VIEW: &str = "seen to go";
