@@ -85,7 +85,7 @@ impl ContenderQueue {
         when_busy: WhenBusy,
     ) -> Result<JoinOutcome, Error> {
         let session = own.session();
-        // The watches that a fast handover has set together with the latest list.
+        // The watches that a fast handover has set together with `names`.
         let mut handover_watches = None;
         // Once the server's sequence counter is exhausted, nodes are *tied*: they get the same
         // number. `position` then reads their `czxid`s, and the oldest is ahead.
@@ -98,13 +98,11 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // A tied node was deleted after `names` was read. Its owner may have downgraded,
-                // that is, replaced its write node with a read node. That read node would be ahead
-                // of `own`, and only a new list shows it.
+                // `own` is the oldest of its tie. But a tied node has just been deleted. Its
+                // owner may have replaced it with one of a lower number, which is ahead of the tie.
                 Position::ListOutdated => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
-                    // `position` has just found no older tied node.
                     tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
                 }
@@ -115,39 +113,49 @@ impl ContenderQueue {
                 return Ok(JoinOutcome::Busy);
             }
 
-            let outcome = match self.ahead_for_fast_handover(&own, &names) {
-                // The standard recipe.
-                None => {
-                    drop(handover_watches);
-                    self.wait_for_change(session, predecessor).await?;
-                    WaitOutcome::ListAgain
-                }
-                // Fast handover: only the holder is ahead, so its deletion can grant the lock.
-                Some(Ahead::Only(predecessor)) => self.wait_as_next(&own, predecessor, handover_watches).await?,
-                // Fast handover: once `second` is deleted, `predecessor` probably holds the lock.
-                Some(Ahead::Several { predecessor, second }) => {
-                    drop(handover_watches);
-                    self.wait_for_second(&own, predecessor, second).await?
-                }
-            };
-            let likely_holder = match outcome {
+            let likely_holder = match self.wait_for_node_ahead(&own, &names, predecessor, handover_watches).await? {
                 WaitOutcome::First(watch) => return Ok(JoinOutcome::First(Acquired { own, watch: Some(watch) })),
                 WaitOutcome::ListAgain => None,
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
             };
-
-            // List again, because the deleted node may have been a waiter and not the holder. A
-            // fast handover sets its watches, on the likely holder and on `own`, in the same round
-            // trip.
-            let watch_holder = async {
-                let holder = likely_holder?;
-                Some(self.watch_as_next(&own, holder).await)
-            };
-            let (listed, new_watches) = join(self.list(session, &own), watch_holder).await;
+            // List again, because the deleted node may have been a waiter and not the holder.
+            let (listed, new_watches) =
+                join(self.list(session, &own), self.watch_for_handover(&own, likely_holder)).await;
             let Some(listed) = listed? else { return Ok(already_deleted(own)) };
             names = listed;
             handover_watches = new_watches;
         }
+    }
+
+    /// The wait of step 3. `handover_watches` are of use only if a single node is ahead. Otherwise
+    /// they are dropped first, so that they do not stay on the server during the wait.
+    async fn wait_for_node_ahead<'a>(
+        &self,
+        own: &OwnNode,
+        names: &'a Children,
+        predecessor: &str,
+        handover_watches: Option<Watches>,
+    ) -> Result<WaitOutcome<'a>, Error> {
+        match self.ahead_for_fast_handover(own, names) {
+            // The standard recipe.
+            None => {
+                drop(handover_watches);
+                self.wait_for_change(own.session(), predecessor).await?;
+                Ok(WaitOutcome::ListAgain)
+            }
+            // Only the holder is ahead, so its deletion can grant the lock.
+            Some(Ahead::Only(predecessor)) => self.wait_as_next(own, predecessor, handover_watches).await,
+            // Once `second` is deleted, `predecessor` probably holds the lock.
+            Some(Ahead::Several { predecessor, second }) => {
+                drop(handover_watches);
+                self.wait_for_second(own, predecessor, second).await
+            }
+        }
+    }
+
+    /// Watches `likely_holder` and `own`, if a fast handover has found a likely holder.
+    async fn watch_for_handover(&self, own: &OwnNode, likely_holder: Option<&str>) -> Option<Watches> {
+        Some(self.watch_as_next(own, likely_holder?).await)
     }
 
     /// Returns the nodes to watch for a fast handover, or `None` if the standard recipe applies.

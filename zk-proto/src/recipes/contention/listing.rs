@@ -61,7 +61,7 @@ impl ContenderQueue {
         let stat = self.client.exists(own.path()).in_session(session).resend();
         let (list, stat) = join(list.into_future(), stat.into_future()).await;
         let (names, _) = list?;
-        let is_own = stat?.is_some_and(|stat| (stat.ephemeral_owner, stat.czxid) == (session, own.created()));
+        let is_own = stat?.is_some_and(|stat| stat.ephemeral_owner == session && stat.czxid == own.created());
         Ok(is_own.then_some(names))
     }
 }

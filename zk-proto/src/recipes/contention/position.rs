@@ -20,8 +20,8 @@ pub(super) enum Position<'a> {
     First,
     After(&'a str),
     /// The node seems to be first, but a tied node was deleted after the list was read. Its owner
-    /// may have downgraded, that is, replaced its write node with a read node. That read node gets
-    /// a lower number than the tied nodes, so it is ahead. The caller must list again to see it.
+    /// may have downgraded, that is, replaced its write node with a read node. A downgrade picks
+    /// the new node's number itself, one below the tie. The caller must list again to see it.
     ListOutdated,
 }
 
@@ -50,6 +50,7 @@ impl ContenderQueue {
             Place::Tied(tied) => tied,
         };
         if tie_break == TieBreak::AssumeOwnIsOldest {
+            // No `czxid` is read, and only a lower number can be ahead.
             tied.clear();
         }
 

@@ -34,6 +34,11 @@ pub(crate) struct NodesAhead<'a> {
 }
 
 impl HolderLimit {
+    /// The limit of a lock: no blocking node is ahead.
+    pub(crate) fn no_blocker_ahead(NamingRules { parse, is_blocking, .. }: NamingRules) -> Self {
+        Self { parse, is_blocking, max_holders: 1 }
+    }
+
     /// Returns `None` if the node named `own` is not in `names`.
     pub(crate) fn nodes_ahead<'a>(&self, own: &str, names: &'a Children) -> Option<NodesAhead<'a>> {
         let number = names.iter().find(|name| *name == own).and_then(self.parse)?.number;
@@ -42,12 +47,6 @@ impl HolderLimit {
         let lower_numbered = others.clone().filter(|other| other.number.offset_from(number) < 0).count();
         let tied = others.filter(|other| other.number.offset_from(number) == 0).map(|other| other.name).collect();
         Some(NodesAhead { lower_numbered, tied })
-    }
-}
-
-impl From<NamingRules> for HolderLimit {
-    fn from(NamingRules { parse, is_blocking, .. }: NamingRules) -> Self {
-        Self { parse, is_blocking, max_holders: 1 }
     }
 }
 

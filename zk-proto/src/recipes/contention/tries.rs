@@ -22,7 +22,7 @@ impl PendingTry {
     /// tries are pending there already, because a node behind theirs cannot win.
     pub(crate) fn begin(client: &Client, session: SessionId, parent: &str, max_holders: usize) -> Option<Entry<Self>> {
         // The `Registry` holds this client's pending tries in memory, by path.
-        let ahead = Registry::<Self>::at(client, parent).filter(|other| other.session == session).count();
+        let ahead = Registry::<Self>::values_at(client, parent).filter(|other| other.session == session).count();
         (ahead < max_holders).then(|| Registry::add(client, parent, Self { session }))
     }
 }

@@ -3,8 +3,8 @@
 //! The barrier is open while its child `ready` exists. That time is a *round*, identified by the
 //! `czxid` of `ready`. The last member to leave closes the barrier by deleting `ready`.
 //!
-//! As in ZooKeeper's recipe, the member with the lowest name leaves last. So `b` and `c` delete
-//! their nodes, and watch that of `a`. When both have left, `a` closes the barrier.
+//! As in ZooKeeper's recipe, the member with the lowest name leaves last. With members `a`, `b` and
+//! `c`, the last two delete their nodes and watch that of `a`, which then closes the barrier.
 
 use super::{
     DoubleBarrier, is_conflict,
@@ -75,8 +75,8 @@ impl DoubleBarrierGuard {
         // If the node's create was resent after a disconnect, a stalled server may still apply the
         // first request. Keep the node meanwhile, so that this request fails with `NodeExists`.
         // Otherwise it would recreate the node, which would count as a member of the next round.
-        if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
-            create.wait_out_stall(&self.barrier.client).await;
+        if let Some(tracker) = self.own.as_ref().and_then(OwnNode::late_create_tracker) {
+            tracker.wait_out_stall(&self.barrier.client).await;
         }
         // Each iteration reads the barrier and takes one step, until the round is over.
         loop {
@@ -175,12 +175,11 @@ impl DoubleBarrierGuard {
     /// node still has `version`. Opening, closing or joining an open barrier raises that version.
     async fn close_barrier(&mut self, names: &Children, version: i32) -> Result<(), Error> {
         let barrier = &self.barrier;
+        // This `set_data` checks the version, and raises it.
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
-        if !names.iter().any(|name| name == self.name) {
-            // The child list shows that the node is gone. Deleting it would fail the transaction.
-            self.own = None;
-        }
-        let own = self.own.take();
+        // Deleting a node that is already gone would fail the transaction.
+        let is_own_node_listed = names.iter().any(|name| name == self.name);
+        let own = self.own.take().filter(|_| is_own_node_listed);
         if let Some(own) = &own {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }

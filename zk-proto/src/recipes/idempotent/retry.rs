@@ -10,7 +10,8 @@
 //!    caller could delete the node, and the late write would create it again.
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A `set_data` or `delete` takes the same steps.
+//! A `set_data` or `delete` takes the same steps. `recover` runs them, except for step 4 after a
+//! successful resend. That read is in `recover_within_limit`, because its timeout is no error.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -21,7 +22,7 @@ use crate::{
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
+        lost_write::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -96,25 +97,18 @@ impl<'a> RetriedCall<'a> {
 
     /// Makes the first attempt, and recovers if its reply is lost.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
-        let operation = &operation;
-        let first_attempt = || async move {
-            let start = CallStart {
-                session: self.client.session(),
-                last_zxid: self.client.last_zxid(),
-                timer: self.limit.map(|limit| self.client.sleep(limit)),
-            };
-            let resend_options = None;
-            let result = operation.send(resend_options).await;
-            (start, result)
+        let tracker = LateWriteTracker::begin(self.client);
+        let start = CallStart {
+            session: self.client.session(),
+            last_zxid: self.client.last_zxid(),
+            timer: self.limit.map(|limit| self.client.sleep(limit)),
         };
-        let recover_if_lost = |tracker: LateWriteTracker, (start, result)| async move {
-            match result {
-                Err(Error::Lost) => self.recover_within_limit(operation, tracker, start).await,
-                result => result,
-            }
-        };
-        // Runs the two closures in turn. The tracker notices if a server stalls in the meantime.
-        with_late_write_tracker(self.client, first_attempt, recover_if_lost).await
+        let resend_options = None;
+        match operation.send(resend_options).await {
+            Err(Error::Lost) => {}
+            result => return result,
+        }
+        self.recover_within_limit(&operation, tracker, start).await
     }
 
     /// Recovers from the loss of the first attempt, within the call's time limit.
@@ -146,7 +140,7 @@ impl<'a> RetriedCall<'a> {
             Success::Final(applied) => return Ok(applied),
             Success::MayBeOutdated(applied) => applied,
         };
-        // Step 4. The write has succeeded, so from here on a timeout is no error.
+        // Step 4, after a successful resend.
         first! {
             refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
@@ -155,7 +149,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Resends the write, and waits while a late write is possible.
+    /// Step 1, and then step 3 if the resend succeeds, or steps 2 to 4 if it fails.
     async fn recover<O: Operation>(
         self,
         operation: &O,

@@ -191,5 +191,5 @@ impl LateNode {
 }
 
 fn is_kept(client: &Client, path: &str) -> bool {
-    Registry::<KeptPath>::at(client, path).next().is_some()
+    Registry::<KeptPath>::values_at(client, path).next().is_some()
 }

@@ -1,4 +1,4 @@
-//! Creates a [`LockGuard`] for a node, and spawns the [`Tracker`] task that updates its status.
+//! Creates a [`LockGuard`] for a node, and spawns the [`GuardTask`] that updates its status.
 //!
 //! A guard normally starts as `Held`. It starts as `InDoubt` if it is not certain that its node
 //! still exists, and the task then reads the node to find out.
@@ -10,7 +10,7 @@ use super::{
     own_blocker::warn_if_blocked_by_own_guard,
     shared::{LossReported, SharedState, WorkState},
     status::{AfterPresumedLoss, LockStatus, Observation, next_status},
-    tracking::Tracker,
+    tracking::GuardTask,
 };
 use crate::{
     client::Error,
@@ -52,10 +52,8 @@ impl LockGuard {
     pub(crate) fn new(acquired: impl Into<Acquired>, naming: NamingRules) -> Self {
         let acquired = acquired.into();
         let sequence_number = (naming.parse)(acquired.own.name()).map(|own| own.number);
-        // No node that `naming` counts as blocking may be ahead of this one.
-        let holder_limit = Some(HolderLimit::from(naming));
+        let holder_limit = Some(HolderLimit::no_blocker_ahead(naming));
         let mut guard = Self::start_tracking(acquired, holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
-        // For `remaining_sequence`, which applies only to a lock's queue.
         guard.number = sequence_number;
         guard.log_acquired();
         guard
@@ -81,7 +79,7 @@ impl LockGuard {
             // The task has yet to read the node, so the guard is not valid beyond the present.
             None => LockStatus::InDoubt { valid_until: acquired.own.client().driver_time() },
         };
-        Self::start_tracking(acquired, Some(naming.into()), status, AfterPresumedLoss::Recover)
+        Self::start_tracking(acquired, Some(HolderLimit::no_blocker_ahead(naming)), status, AfterPresumedLoss::Recover)
     }
 
     /// Creates the guard and spawns its task. The guard starts with `status` if the session is
@@ -90,12 +88,12 @@ impl LockGuard {
         Acquired { own, watch }: Acquired,
         holder_limit: Option<HolderLimit>,
         status: LockStatus,
-        policy: AfterPresumedLoss,
+        after_presumed_loss: AfterPresumedLoss,
     ) -> Self {
         let unboxed_watch = watch.map(|watch| *watch);
-        let (state, watch) = initial_state(&own, unboxed_watch, status, policy);
+        let (state, watch) = initial_state(&own, unboxed_watch, status, after_presumed_loss);
         let (publisher, shared) = status_channel(own.client(), state);
-        own.client().spawn(|client| Tracker::new(client, &own, holder_limit, publisher).run(watch));
+        own.client().spawn(|client| GuardTask::new(client, &own, holder_limit, publisher).run(watch));
         Self { shared, own: Some(own), number: None }
     }
 
@@ -113,22 +111,23 @@ fn initial_state(
     own: &OwnNode,
     watch: Option<OwnWatch>,
     mut status: LockStatus,
-    policy: AfterPresumedLoss,
+    after_presumed_loss: AfterPresumedLoss,
 ) -> (SharedState, Option<OwnWatch>) {
-    // A *lapse* means that no reply has confirmed the session for so long that it may have expired.
-    // This looks for one as of the driver's last run.
+    // A session *lapses* when no reply has confirmed it for so long that it may have expired.
+    // A lapse as of the driver's last run puts the new guard in doubt.
     let may_have_expired = own.client().is_confirmation_too_old();
-    // Time has passed since that run, so look again with the runtime's clock. If this finds a
-    // lapse, the client's guards count as lost.
+    // This call records in the client any lapse up to the present. It does not enter `status`
+    // here: the guard's getters and its task find it in the client, and report a loss.
     let validity = own.client().record_lapse_and_snapshot();
     let has_session_ended = validity.session != Some(own.session());
     // A read-only server also counts as no connection.
     let is_disconnected = validity.connection.is_none();
     if has_session_ended {
-        status = next_status(status, Observation::SessionEnded, policy);
+        status = next_status(status, Observation::SessionEnded, after_presumed_loss);
     }
     if is_disconnected || may_have_expired {
-        status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, policy);
+        let unconfirmed = Observation::Unconfirmed { valid_until: validity.valid_until };
+        status = next_status(status, unconfirmed, after_presumed_loss);
     }
 
     // Another client asks for a release by writing this marker to the node.
@@ -137,18 +136,16 @@ fn initial_state(
     let usable_watch = watch.filter(|_| !may_have_expired);
     let state = SharedState {
         status,
-        policy,
+        after_presumed_loss,
         session: own.session(),
         confirmed_connection: validity.connection,
-        // The session has survived any lapse from before its latest confirmation.
+        // The time of the latest confirmation. The session has survived any earlier lapse.
         ignore_lapses_before: validity.confirmed,
         is_revoked,
         is_abandoned: false,
         loss_reported: LossReported::default(),
-        // Neither the guard nor the task has begun to delete the node.
         deleter: None,
-        // False even if `status` is `InDoubt`. The task sets the flag later. At that point it also
-        // wakes the client's waiting acquires, so that they can warn if this guard blocks them.
+        // False even for `InDoubt`: the task sets it, and wakes the acquires that check it.
         has_ever_been_in_doubt: false,
         has_warned_of_blocking: false,
         work: WorkState::default(),

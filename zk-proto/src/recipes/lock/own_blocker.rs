@@ -53,8 +53,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        // Only the session's snapshot matters here. Its `connection` is `None` while the client is
-        // disconnected or its server is read-only.
+        // `connection` is `None` while the client is disconnected or its server is read-only.
         let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
@@ -83,12 +82,12 @@ async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {
 async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReader {
     // All handles of a client share one `WaitingAcquires`.
     let acquires = client.shared_value::<WaitingAcquires>();
-    let mut wait = acquires.0.wait();
+    let mut registration = acquires.0.registration();
     poll_fn(|cx| {
-        wait.register(cx);
+        registration.register(cx);
         // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest,
         // which the registry yields first.
-        let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
+        let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
             Some(guard) if guard.shared.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
             _ => Poll::Pending,
@@ -102,7 +101,6 @@ fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
     // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
-    // The program has allowed the client to delete the node, or the delete has already begun.
-    let is_given_up = shared.is_abandoned || shared.deleter.is_some();
-    !is_gone && !is_given_up && client.session() == Some(shared.session)
+    let will_be_deleted = shared.is_abandoned || shared.deleter.is_some();
+    !is_gone && !will_be_deleted && client.session() == Some(shared.session)
 }

@@ -31,7 +31,7 @@ pub(super) struct StatusPublisher {
     /// The state that the guard reads. `update` wakes the holder if its closure returns true.
     pub(super) shared: Publisher<SharedState>,
     /// `StayLost` for a lock, `Recover` for a leader.
-    policy: AfterPresumedLoss,
+    after_presumed_loss: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
     /// How long the guard stays valid while the server refuses to read the node. The first refusal
@@ -44,13 +44,13 @@ pub(super) struct StatusPublisher {
 
 impl StatusPublisher {
     pub(super) fn new(client: Background, node: GuardedNode, shared: Publisher<SharedState>) -> Self {
-        let policy = shared.get().policy;
+        let after_presumed_loss = shared.get().after_presumed_loss;
         Self {
             client,
             node,
             shared,
-            policy,
-            must_log_loss: policy == AfterPresumedLoss::StayLost,
+            after_presumed_loss,
+            must_log_loss: after_presumed_loss == AfterPresumedLoss::StayLost,
             refusal_deadline: None,
             earliest_expiry: None,
         }
@@ -59,7 +59,7 @@ impl StatusPublisher {
     /// Applies `observation` to the guard's status, and returns the new status.
     pub(super) fn publish(&mut self, observation: Observation) -> LockStatus {
         let SharedState { status: old_status, ignore_lapses_before, .. } = self.shared.get();
-        let status = next_status(old_status, observation, self.policy);
+        let status = next_status(old_status, observation, self.after_presumed_loss);
         if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
             self.record_presumed_loss(ignore_lapses_before);
         }
@@ -86,7 +86,8 @@ impl StatusPublisher {
         self.earliest_expiry = Some(self.client.earliest_expiry(ignore_lapses_before));
     }
 
-    /// Publishes that a read on the current connection has found the node.
+    /// Publishes that a read on the current connection has found the node. It bypasses `publish`,
+    /// because the status and `confirmed_connection` must change together.
     pub(super) fn publish_confirmed(&mut self) {
         self.refusal_deadline = None;
         let validity = self.client.record_lapse_and_snapshot();
@@ -102,8 +103,8 @@ impl StatusPublisher {
                 shared.ignore_lapses_before = validity.confirmed;
             }
             shared.confirmed_connection = validity.connection;
-            shared.status = next_status(shared.status, Observation::Confirmed, self.policy);
-            was_in_doubt
+            shared.status = next_status(shared.status, Observation::Confirmed, self.after_presumed_loss);
+            was_in_doubt // whether to wake the holder
         });
         if was_in_doubt {
             self.mark_ever_in_doubt();
@@ -131,10 +132,10 @@ impl StatusPublisher {
     }
 
     /// A leader may keep working while the status is `InDoubt`. It must stop once the session has
-    /// lapsed, or the server has refused its reads until `refusal_deadline`.
+    /// lapsed, or the server has refused its reads until `refusal_deadline`. Publishing
+    /// `Unconfirmed` would then be wrong: it turns a leader's `Lost(Presumed)` into `InDoubt`.
     fn must_leader_stop(&self) -> bool {
         let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
-        // After a lapse, a mere disconnect must not turn `Lost(Presumed)` back into `InDoubt`.
         is_refused_too_long || self.detect_lapse()
     }
 
@@ -148,7 +149,7 @@ impl StatusPublisher {
     }
 
     pub(super) fn is_election_guard(&self) -> bool {
-        self.policy == AfterPresumedLoss::Recover
+        self.after_presumed_loss == AfterPresumedLoss::Recover
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -171,7 +172,7 @@ impl StatusPublisher {
     }
 
     pub(super) fn is_final(&self, status: LockStatus) -> bool {
-        is_final(status, self.policy)
+        is_final(status, self.after_presumed_loss)
     }
 
     /// Records that the guard has been in doubt at some time. If the same client then waits behind

@@ -4,8 +4,7 @@
 //! *lapses*: no server has answered for so long that the session may have expired.
 //!
 //! The lock's node may survive that, and the holder may still be working. So the task deletes the
-//! node only once the program has given it up, for example by awaiting `lost`. That is recorded
-//! here too.
+//! node only once the program has *abandoned* it, for example by awaiting `lost`.
 
 use std::sync::{
     Arc,
@@ -25,8 +24,8 @@ pub(super) struct SharedState {
     /// The status that the task has published. It is out of date while the task has not run, so
     /// getters use [`current_status`](Self::current_status).
     pub(super) status: LockStatus,
-    /// Whether `Lost(Presumed)` is final. Only an election's leader can recover.
-    pub(super) policy: AfterPresumedLoss,
+    /// Whether `Lost(Presumed)` is final, as for a lock, or the guard can be held again.
+    pub(super) after_presumed_loss: AfterPresumedLoss,
     /// The session that owns the node.
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node. `None` if the client
@@ -36,9 +35,9 @@ pub(super) struct SharedState {
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
-    /// Whether the program has given up the node, so that the task may delete it after a presumed
-    /// loss.
+    /// Whether the task may delete the node after a presumed loss.
     pub(super) is_abandoned: bool,
+    /// Once this is set, the client's next acquire of the same path abandons the node.
     pub(super) loss_reported: LossReported,
     pub(super) deleter: Option<Deleter>,
     /// Whether the guard has ever been presumed lost, or in doubt (as during a disconnect).
@@ -64,20 +63,21 @@ impl SharedState {
     /// As a side effect, the client may [record a lapse](Client::record_lapse_and_snapshot).
     pub(super) fn current_status(&self, client: &Client) -> LockStatus {
         let mut status = self.status;
-        if is_final(status, self.policy) {
+        if is_final(status, self.after_presumed_loss) {
             return status;
         }
         let validity = client.record_lapse_and_snapshot();
         if validity.has_lapsed_since(self.ignore_lapses_before) {
-            status = next_status(status, Observation::Lapsed, self.policy);
+            status = next_status(status, Observation::Lapsed, self.after_presumed_loss);
         }
         if !validity.is_open || validity.session != Some(self.session) {
-            status = next_status(status, Observation::SessionEnded, self.policy);
+            status = next_status(status, Observation::SessionEnded, self.after_presumed_loss);
         }
         // A confirmation holds only for its own connection: the node may have been deleted while
         // the client was disconnected.
         if status == LockStatus::Held && validity.connection != self.confirmed_connection {
-            status = next_status(status, Observation::Unconfirmed { valid_until: validity.valid_until }, self.policy);
+            let unconfirmed = Observation::Unconfirmed { valid_until: validity.valid_until };
+            status = next_status(status, unconfirmed, self.after_presumed_loss);
         }
         status
     }
@@ -86,7 +86,7 @@ impl SharedState {
 impl Status for SharedState {
     /// Runs when the client ends or the task is dropped. Nothing watches the node from then on.
     fn end(&mut self) {
-        self.status = next_status(self.status, Observation::SessionEnded, self.policy);
+        self.status = next_status(self.status, Observation::SessionEnded, self.after_presumed_loss);
     }
 }
 
@@ -110,8 +110,7 @@ impl LossReported {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deleter {
     Guard,
-    /// The background task.
-    Tracker,
+    Task,
 }
 
 /// Reads the status of a guard without owning the guard.

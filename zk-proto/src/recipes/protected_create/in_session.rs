@@ -6,8 +6,8 @@
 //! 3. Handle a *late create*: a stalled server may still deliver the first request afterwards.
 //!
 //! If the call fails or is dropped, an [`OwnNode`] guard deletes the node. After a success, the
-//! node belongs to the program. So the name has a plain GUID, not the tagged kind by which the
-//! client finds and deletes leftover nodes of recipes.
+//! node belongs to the program. So its GUID must not come from `new_node_guid`: the client deletes
+//! nodes with such a GUID if no guard owns them.
 
 use core::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
     recipes::support::{
         cleanup::child,
         guid::Guid,
-        lost_write::{LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
+        lost_write::{LateWriteTracker, mark_maybe_applied},
         node_to_delete::NodeToDelete,
         parents::{ensure_parents_for_create, with_parents},
         protected::OwnNode,
@@ -37,48 +37,34 @@ impl ProtectedCreate<'_> {
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
         let to_delete = NodeToDelete::ByUniquePrefix { parent: parent.to_owned(), prefix: unique_name.clone() };
         let unknown_path = String::new();
-        let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
+        let mut guard = OwnNode::before_create(client, session, unknown_path, to_delete);
+        let tracker = LateWriteTracker::begin(client);
 
-        // `create` is steps 1 and 2, and `finish` is step 3. `late_writes` tells `finish` whether a
-        // stalled server may still hold a request that `create` has sent.
-        let create = || self.create_or_find(guard, parent, unique_name);
-        let finish = |late_writes, result: Result<(OwnNode, Created), Error>| async move {
-            // After an error the guard has been dropped, which removes any node of this call.
-            let (guard, (path, stat)) = result?;
-            self.handle_late_create(late_writes, &guard, unique_name, &path).await;
-            // Disarm the guard, so that the node stays.
-            guard.hand_over();
-            Ok((path, stat))
-        };
-        with_late_write_tracker(client, create, finish).await
-    }
+        // Steps 1 and 2. They fail if the create itself seems to cause the disconnects.
+        let requested_path = child(parent, unique_name);
+        let send = |disconnects| self.send(&requested_path, session, disconnects);
+        let find = || find_node(client, session, parent, unique_name);
+        let (path, stat) = guard.create_with_loss_limit(send, find).await?;
 
-    /// Steps 1 and 2. Gives up if the create itself seems to cause the disconnects.
-    async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
-        let client = &guard.client().clone();
-        let session = guard.session();
-        let path = child(parent, name);
-        let send = |disconnects| self.send(&path, session, disconnects);
-        let find = || find_node(client, session, parent, name);
-        let created = guard.create_with_loss_limit(send, find).await?;
-        Ok((guard, created))
+        self.handle_late_create(tracker, &guard, unique_name, &path).await;
+        // Disarm the guard, so that the node stays.
+        guard.hand_over();
+        Ok((path, stat))
     }
 
     /// Step 3, after the node at `path` was created.
-    async fn handle_late_create(&self, late_writes: LateWriteTracker, guard: &OwnNode, unique_name: &str, path: &str) {
+    async fn handle_late_create(&self, tracker: LateWriteTracker, guard: &OwnNode, unique_name: &str, path: &str) {
         let (_, request, _) = self.call.parts();
         if request.mode.is_sequential() {
             // A late create would make a second node, with another number. Delete such nodes in the
             // background. This does nothing unless a server has stalled.
-            late_writes.remove_late_duplicates(guard.client(), guard.session(), unique_name, path);
+            tracker.remove_late_duplicates(guard.client(), guard.session(), unique_name, path);
             return;
         }
         // A late create would bring the node back after the program has deleted it. So do not
-        // return until no copy can arrive any more. If the create was sent only once, that request
-        // has made the node. Then no copy is left, and `late_create` returns `None`.
-        let may_arrive_late = guard.late_create().is_some();
-        if may_arrive_late {
-            late_writes.wait_out_stall(guard.client()).await;
+        // return until no copy can arrive any more.
+        if guard.may_be_created_late() {
+            tracker.wait_out_stall(guard.client()).await;
         }
     }
 

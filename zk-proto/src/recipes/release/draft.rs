@@ -102,7 +102,7 @@ impl<'a> Draft<'a> {
             // The transaction has deleted the marker, so its guard has nothing left to do.
             WriteAttempt::Applied(()) => self.marker.forget(),
             // Dropping `self` deletes the marker. Other clients can then flag an incomplete draft.
-            WriteAttempt::Retry | WriteAttempt::TimedOut | WriteAttempt::Unknown => {}
+            WriteAttempt::NotApplied | WriteAttempt::TimedOut | WriteAttempt::Unknown => {}
         }
         Ok(DraftAttempt { result, unpublished: None })
     }

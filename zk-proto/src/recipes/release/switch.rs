@@ -78,7 +78,7 @@ impl Store {
     /// read shows no change. So [`conditional::write`] resends it. Both copies expect the same
     /// state of the pointer, so at most one succeeds ([`ResendEffect::Permanent`]).
     ///
-    /// Returns `Retry` if the required session has ended. The caller must then start over.
+    /// Returns `NotApplied` if the required session has ended. The caller must then start over.
     pub(super) async fn switch(
         &self,
         retries: &RetryLoop<'_>,
@@ -102,7 +102,7 @@ impl Store {
         loop {
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
                 // Not applied, and no conflict. `send` has already backed off if necessary.
-                WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
+                WriteAttempt::NotApplied if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
         }

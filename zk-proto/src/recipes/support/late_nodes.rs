@@ -62,20 +62,20 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 
 /// Removes a node, and removes it again if a late write recreates it.
 ///
-/// The periodic checks start only after the first removal. Until then, the write may still be in
-/// flight, so the client cannot tell whether it will be lost and arrive late.
-pub(crate) struct RemoveWithLateCopy<R> {
+/// The periodic checks start only after the first removal. That is queued behind the write, so by
+/// then the client knows whether the write was lost and can arrive late.
+pub(crate) struct RemoveNowAndIfRecreated<R> {
     node: R,
     tracker: LateWriteTracker,
 }
 
-impl<R> RemoveWithLateCopy<R> {
+impl<R> RemoveNowAndIfRecreated<R> {
     pub(crate) fn new(node: R, tracker: LateWriteTracker) -> Self {
         Self { node, tracker }
     }
 }
 
-impl<R: Removable + Clone> Removable for RemoveWithLateCopy<R> {
+impl<R: Removable + Clone> Removable for RemoveNowAndIfRecreated<R> {
     fn path(&self) -> String {
         self.node.path()
     }

@@ -45,7 +45,7 @@ pub(crate) enum NodeToDelete {
         /// Reserves the node, and stores its creation zxid.
         reservation: Arc<NodeReservation>,
         /// Knows whether a stalled server may still deliver an earlier delete of this node.
-        late_writes: LateWriteTracker,
+        tracker: LateWriteTracker,
     },
     /// Recognized by its data, `token`, which no other client writes. Other clients use `path` too.
     /// For example, a worker's claim of a queue item, while its create has not been answered.
@@ -55,12 +55,12 @@ pub(crate) enum NodeToDelete {
 impl NodeToDelete {
     pub(super) fn by_zxid(client: &Client, path: String, reservation: NodeReservation) -> Self {
         // One tracker covers all deletes of this node, which come from several calls and tasks.
-        let late_writes = LateWriteTracker::begin(client);
-        Self::ByZxid { path, reservation: reservation.into(), late_writes }
+        let tracker = LateWriteTracker::begin(client);
+        Self::ByZxid { path, reservation: reservation.into(), tracker }
     }
 
-    /// Returns the name or data by which the client recognizes the node.
-    pub(super) fn name(&self) -> &str {
+    /// Returns the text by which the client recognizes the node.
+    pub(super) fn name_or_data(&self) -> &str {
         match self {
             Self::AtPath { path } | Self::ByZxid { path, .. } => crate::path::name(path),
             Self::ByUniquePrefix { prefix, .. } | Self::ByCommonPrefix { prefix, .. } => prefix,
@@ -76,8 +76,8 @@ impl NodeToDelete {
             Self::AtPath { path } => Ok(Some(path.clone())),
             // A retry can simply search again, because no other node has this prefix.
             Self::ByUniquePrefix { parent, prefix } => find_by_prefix(client, session, parent, prefix).await,
-            Self::ByZxid { path, reservation, late_writes } => {
-                let is_there = wait_until_deletable(client, session, path, reservation.created(), *late_writes).await?;
+            Self::ByZxid { path, reservation, tracker } => {
+                let is_there = wait_until_deletable(client, session, path, reservation.created(), *tracker).await?;
                 Ok(is_there.then(|| path.clone()))
             }
             Self::ByCommonPrefix { parent, prefix } => {
@@ -86,9 +86,9 @@ impl NodeToDelete {
                 };
                 let created = reservation.created();
                 // Remember the node, so that a retry deletes the same one and no other.
-                let late_writes = LateWriteTracker::begin(client);
-                *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), late_writes };
-                let is_there = wait_until_deletable(client, session, &path, created, late_writes).await?;
+                let tracker = LateWriteTracker::begin(client);
+                *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), tracker };
+                let is_there = wait_until_deletable(client, session, &path, created, tracker).await?;
                 Ok(is_there.then_some(path))
             }
             Self::ByToken { path, token } => {
@@ -141,13 +141,13 @@ pub(crate) fn wait_until_deletable<'a>(
     session: SessionId,
     path: &'a str,
     created: Zxid,
-    late_writes: LateWriteTracker,
+    tracker: LateWriteTracker,
 ) -> BoxFuture<'a, Result<bool, Error>> {
     Box::pin(async move {
         let find = || async {
             let stat = exists_after_sync_once(client, session, path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == session && stat.czxid == created))
         };
-        Ok(late_writes.wait_to_delete(client, find).await?.is_some())
+        Ok(tracker.wait_to_delete(client, find).await?.is_some())
     })
 }

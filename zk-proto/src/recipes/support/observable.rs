@@ -157,7 +157,7 @@ impl<T> Observable<T> {
 
     /// Returns the waker registration for a reader that polls by hand.
     pub(crate) fn wait(&self) -> Wait {
-        self.0.readers.wait()
+        self.0.readers.registration()
     }
 
     pub(crate) fn poll_wait_for_or_end<U>(

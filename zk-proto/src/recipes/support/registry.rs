@@ -57,7 +57,7 @@ impl<T: Clone + Send + 'static> Registry<T> {
 
     /// Returns the values at a path, the oldest first. The iterator locks the registry only during
     /// each `next`.
-    pub(crate) fn at(client: &Client, path: &str) -> impl Iterator<Item = T> + use<T> {
+    pub(crate) fn values_at(client: &Client, path: &str) -> impl Iterator<Item = T> + use<T> {
         let registry = client.shared_value::<Self>();
         let mut next = Key { server_path: client.root().to_server(path).into(), number: 0 };
         std::iter::from_fn(move || {

@@ -30,7 +30,7 @@ impl Wakers {
     }
 
     /// Returns an empty registration. Call [`Wait::register`] on it in each poll.
-    pub(crate) fn wait(self: &Arc<Self>) -> Wait {
+    pub(crate) fn registration(self: &Arc<Self>) -> Wait {
         Wait { wakers: self.clone(), key: None }
     }
 }

@@ -4,8 +4,9 @@
 //! For example, a transaction reads `/a` at version 3 and sets `/b`, which is at version 5. Its
 //! `multi` is `check(/a, 3)` and `setData(/b, 5)`.
 //!
-//! If the reply is lost, the client reads `/b` to see whether the `multi` was applied. Even if it
-//! was not, a stalled server may still deliver it. [`conditional::write`] handles that case.
+//! If the reply is lost, the client reads `/b`. That can show that the `multi` was not applied so
+//! far, but a stalled server may still deliver it. [`conditional::write`] can then resend the
+//! `multi`: both copies expect version 5, so only one succeeds.
 
 use std::collections::BTreeMap;
 
@@ -95,20 +96,20 @@ impl Commit {
             // There is nothing to check or to write.
             return Ok(WriteAttempt::Applied(()));
         }
-        let on_lost_reply = || async {
-            match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
-                Ok(Some(verdict)) => verdict.into_attempt(()),
-                // A failed check says nothing about the write.
-                Ok(None) | Err(_) => WriteAttempt::Unknown,
+        // The first copy and a resend are sent in the same way.
+        let send = |_| self.send(retries, &plan);
+        let check = || async {
+            match retries.retry_step(|| self.is_proven_not_applied(&prior_states)).await {
+                Ok(Some(true)) => WriteAttempt::NotApplied,
+                // There is no proof, or the check has timed out or failed.
+                Ok(Some(false) | None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        let send_copy = |_transmission| self.send(retries, &plan);
-        // `ResendEffect` says whether a successful resend would make a late copy fail for ever.
-        conditional::write(&client, ResendEffect::of(&plan.ops), send_copy, on_lost_reply).await
+        conditional::write(&client, ResendEffect::of(&plan.ops), send, check).await
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
-        // `write_kind` makes flow control keep fewer of these writes in flight.
+        // A lost reply can leave the result unknown, so the session keeps few of these in flight.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);
@@ -118,8 +119,8 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            // A `multi` that changes nothing is safe to run twice.
-            return Ok(if plan.is_read_only() { WriteAttempt::Retry } else { WriteAttempt::Unknown });
+            // A `multi` that changes nothing can count as not applied, and be run again.
+            return Ok(if plan.is_read_only() { WriteAttempt::NotApplied } else { WriteAttempt::Unknown });
         }
         if plan.is_read_only() && is_refusal(&error) {
             return self.check_by_reading(retries).await;
@@ -127,7 +128,7 @@ impl Commit {
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
         match failure.error {
             // A node that the caller writes has no parent, which a retry does not fix.
-            ErrorCode::NoNode if plan.adds_node_at(failure.index) => Err(Error::Server(ErrorCode::NoNode)),
+            ErrorCode::NoNode if plan.is_callers_create(failure.index) => Err(Error::Server(ErrorCode::NoNode)),
             ErrorCode::NoNode | ErrorCode::BadVersion | ErrorCode::NodeExists => Ok(WriteAttempt::Conflict),
             code => Err(Error::Server(code)),
         }
@@ -151,7 +152,7 @@ impl Commit {
 
     /// Looks for proof that a transaction whose reply was lost has not been applied. Either all
     /// nodes were written or none, so one node that lacks the write is enough.
-    async fn check_after_lost_reply(&self, prior_states: &[(&str, PriorState)]) -> Result<Verdict, Error> {
+    async fn is_proven_not_applied(&self, prior_states: &[(&str, PriorState)]) -> Result<bool, Error> {
         for (path, before) in prior_states {
             let found = Found::read_after_sync(&self.client, path).await?;
             // A node that is still missing may have been created and deleted again. An unchanged
@@ -167,12 +168,11 @@ impl Commit {
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
             // Data that differs from `written` can disprove the write. Equal data cannot prove it:
             // `Content::Shared` says that another client may have written the same.
-            match evidence::verdict(*before, written, Content::Shared, after) {
-                Verdict::Unknown => {}
-                verdict => return Ok(verdict),
+            if evidence::verdict(*before, written, Content::Shared, after) == Verdict::NotApplied {
+                return Ok(true);
             }
         }
-        Ok(Verdict::Unknown)
+        Ok(false)
     }
 }
 

@@ -37,7 +37,7 @@ impl Plan<'_> {
     }
 
     /// Returns whether operation `index` is a create that does not belong to an absence check.
-    pub(super) fn adds_node_at(&self, index: usize) -> bool {
+    pub(super) fn is_callers_create(&self, index: usize) -> bool {
         index >= self.check_count && matches!(self.ops.get(index), Some(Op::Create(_)))
     }
 }

@@ -16,14 +16,15 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadMode {
     Plain,
-    AfterSync,
+    /// After a `sync`, unless the server is read-only.
+    Latest,
 }
 
 impl Update {
     /// Runs the update. An applied outcome has the node's new `Stat`, if there is one.
     ///
-    /// Calls `on_not_applied` after a failed write, before any back-off, if no earlier write can
-    /// have been applied either.
+    /// Calls `on_not_applied` after a failed write, if no earlier write can have been applied
+    /// either. A caller that cancels the update in its back-off then knows that it had no effect.
     pub(super) async fn run_with_retries<E: From<Error>>(
         &self,
         retries: RetryLoop<'_>,
@@ -44,7 +45,7 @@ impl Update {
         &self,
         mut retries: RetryLoop<'_>,
         mut change: impl FnMut(Option<&Found>) -> Result<Change, E>,
-        mut on_not_applied: &(dyn Fn() + Sync),
+        on_not_applied: &(dyn Fn() + Sync),
         may_be_applied: &mut bool,
     ) -> Result<Outcome<Option<Stat>>, E> {
         let mut read_mode = ReadMode::Plain;
@@ -58,7 +59,7 @@ impl Update {
                 Ok(Change::Delete) if found.is_some() => Mutation::Delete,
                 // Nothing to write, but perhaps only because the data was old: read it again.
                 Ok(_) | Err(_) if read_mode == ReadMode::Plain => {
-                    read_mode = ReadMode::AfterSync;
+                    read_mode = ReadMode::Latest;
                     continue;
                 }
                 Ok(_) => return Ok(Outcome::NotApplied(Reason::Declined)),
@@ -66,11 +67,11 @@ impl Update {
             };
             // A retry needs no `sync`: a write that is based on old data fails as a conflict.
             read_mode = ReadMode::Plain;
+            // This write's failure proves nothing if an earlier one may have succeeded.
+            let on_not_applied = if *may_be_applied { &|| {} } else { on_not_applied };
             let attempt = self.write(&retries, found.as_ref(), &mutation, on_not_applied).await?;
             if matches!(attempt, WriteAttempt::Unknown) {
                 *may_be_applied = true;
-                // Disable the callback: even if a later write fails, this one may have succeeded.
-                on_not_applied = &|| {};
                 // With `AtLeastOnce`, the caller accepts that the change may be applied twice.
                 // `backoff` returns false if the retry policy gives up.
                 if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
@@ -88,14 +89,14 @@ impl Update {
     /// `Some(None)` if the node does not exist.
     pub(in crate::recipes) async fn read_node(&self) -> Result<Option<Option<Found>>, Error> {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
-        retries.retry_step(|| self.read(ReadMode::AfterSync)).await
+        retries.retry_step(|| self.read(ReadMode::Latest)).await
     }
 
     fn read(&self, mode: ReadMode) -> BoxFuture<'_, Result<Option<Found>, Error>> {
         Box::pin(async move {
             match mode {
                 ReadMode::Plain => Found::read(&self.client, &self.path).await,
-                ReadMode::AfterSync => Found::read_latest(&self.client, &self.path).await,
+                ReadMode::Latest => Found::read_latest(&self.client, &self.path).await,
             }
         })
     }

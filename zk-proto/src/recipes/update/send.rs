@@ -3,7 +3,7 @@
 //!
 //! If the reply is lost, the write may or may not have been applied. To find out, an update with
 //! [`Effect::ExactlyOnce`] creates a [`marker`] in the same transaction: an ephemeral node with a
-//! unique name. If the marker exists afterwards, the write was applied.
+//! unique name, like a queue's receipt. If the marker exists afterwards, the write was applied.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ use crate::{
     code::ErrorCode,
     recipes::support::{
         cleanup::create_removable,
-        lost_write::{self, Verdict},
+        lost_write::{self, LateWriteTracker, Verdict},
         protected::OwnNode,
         retry::attempts::{RetryLoop, WriteAttempt},
         session::{ErrorClass, exists_after_sync, wait_for_session},
@@ -26,7 +26,7 @@ use crate::{
 /// The position of the write in its transaction. The other operations belong to the marker.
 const WRITE_INDEX: usize = 0;
 
-/// An applied write has the node's new `Stat`, if that is known. `Retry` means "not applied".
+/// An applied write has the node's new `Stat`, if that is known.
 pub(super) type Attempt = WriteAttempt<Option<Stat>>;
 
 pub(super) enum Mutation {
@@ -55,7 +55,8 @@ impl CompareAndSet<'_> {
     /// Sends the write. Returns `Unknown` if neither a reply nor a marker shows whether it was
     /// applied.
     ///
-    /// If the write is rejected, calls `on_not_applied` at once, before any back-off.
+    /// If the write is rejected, calls `on_not_applied` before any back-off, so that a caller that
+    /// times out meanwhile knows the result.
     pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
         let marker = match self.update.effect {
             Effect::AtMostOnce | Effect::AtLeastOnce => None,
@@ -67,31 +68,32 @@ impl CompareAndSet<'_> {
         let send = || self.send(marker.as_ref());
         let check_marker = || self.check_marker(marker.as_ref());
         // `check_marker` runs only if the result of `send` is unknown.
-        let error = match lost_write::send_and_check(&self.update.client, send, check_marker).await {
-            Ok(Verdict::Applied(stat)) => return Ok(WriteAttempt::Applied(stat)),
-            Ok(Verdict::NotApplied) => return Ok(WriteAttempt::Retry),
-            Ok(Verdict::Unknown) => return Ok(WriteAttempt::Unknown),
-            // A stalled server may still deliver the transaction. So the client creates the marker
-            // itself: the late transaction then fails with `NodeExists`.
-            Ok(Verdict::MayLand(late_write)) => {
-                let Some(marker) = marker else { return Ok(WriteAttempt::Unknown) };
-                let block = Box::pin(marker::block_late_write(marker, late_write, self.update.acl.as_deref()));
-                let Ok(Some(verdict)) = self.retries.within_deadline(block).await else {
-                    return Ok(WriteAttempt::Unknown);
-                };
-                let unknown_stat = None;
-                return Ok(verdict.into_attempt(unknown_stat));
+        let verdict = lost_write::send_and_check(&self.update.client, send, check_marker).await;
+        match verdict {
+            Ok(Verdict::Applied(stat)) => Ok(WriteAttempt::Applied(stat)),
+            Ok(Verdict::NotApplied) => Ok(WriteAttempt::NotApplied),
+            Ok(Verdict::Unknown) => Ok(WriteAttempt::Unknown),
+            Ok(Verdict::MayLand(tracker)) => Ok(self.block_late_write(marker, tracker).await),
+            // `send_and_check` fails only if the write was certainly not applied.
+            Err(error) => {
+                on_not_applied();
+                if let Some(marker) = marker {
+                    // The marker was not created, so dropping it must not start a delete.
+                    marker.forget();
+                }
+                self.handle_rejected_write(error).await
             }
-            Err(error) => error,
-        };
-
-        // `send_and_check` fails only if the write was certainly not applied.
-        on_not_applied();
-        if let Some(marker) = marker {
-            // The marker was not created, so cancel the delete that dropping it would start.
-            marker.forget();
         }
-        self.handle_rejected_write(error).await
+    }
+
+    /// A stalled server may still deliver the transaction. So the client creates the marker itself:
+    /// the late transaction then fails with `NodeExists`.
+    async fn block_late_write(&self, marker: Option<OwnNode>, tracker: LateWriteTracker) -> Attempt {
+        let Some(marker) = marker else { return WriteAttempt::Unknown };
+        let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));
+        let Ok(Some(verdict)) = self.retries.within_deadline(block).await else { return WriteAttempt::Unknown };
+        let unknown_stat = None;
+        verdict.into_attempt(unknown_stat)
     }
 
     async fn send(&self, marker: Option<&OwnNode>) -> Result<Option<Stat>, Error> {
@@ -99,12 +101,10 @@ impl CompareAndSet<'_> {
         let kind = match self.update.effect {
             Effect::AtMostOnce => WriteKind::AtMostOnce,
             Effect::AtLeastOnce => WriteKind::RetriedUnlessClosing,
-            // "Receipt" is the session's term for a marker.
             Effect::ExactlyOnce => WriteKind::WithReceipt,
         };
         let mut multi = self.update.client.multi().write_kind(kind).op(self.op());
         if let Some(marker) = marker {
-            // This may add operations that test whether the client can delete the marker again.
             let create = create_removable(&self.update.client, marker::create(marker, self.update.acl.as_deref()));
             multi = multi.ops(create).in_session(marker.session());
         }
@@ -156,7 +156,7 @@ impl CompareAndSet<'_> {
                 let acl = self.update.acl.as_deref();
                 let ensured =
                     self.retries.retry_step(|| marker::ensure_parent(&self.update.client, &self.update.path, acl));
-                Ok(if ensured.await?.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
+                Ok(if ensured.await?.is_some() { WriteAttempt::NotApplied } else { WriteAttempt::TimedOut })
             }
             // The node or its parent has changed since the read. `NoChroot` is the `NoNode` of a
             // create whose parent is the chroot.

@@ -58,7 +58,7 @@ impl Store {
         let session = self.client.session();
         // No write is tracked here. Two trackers are equal if no connection was lost between them.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
-        Registry::<ListRequest>::at(&self.client, &self.path)
+        Registry::<ListRequest>::values_at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
             .unwrap_or_else(|| ListRequest { session, disconnect_mark, children: Arc::new(self.spawn_list()) })
     }

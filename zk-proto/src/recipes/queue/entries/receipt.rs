@@ -16,7 +16,7 @@ use crate::{
     code::CreateMode,
     recipes::support::{
         cleanup::{child, create_removable, remove_in_background},
-        late_nodes::RemoveWithLateCopy,
+        late_nodes::RemoveNowAndIfRecreated,
         lost_write::LateWriteTracker,
         node_to_delete::NodeToDelete,
         session::exists_after_sync,
@@ -93,20 +93,20 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // A late copy may create the receipt after the cleanup below has run. `RemoveWithLateCopy`
-        // then repeats the cleanup.
+        // A late copy may create the receipt after the cleanup below has run.
+        // `RemoveNowAndIfRecreated` then repeats the cleanup.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
                 // Keep the receipt as long as a late copy may arrive, so that the copy fails.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
-                let removal = RemoveWithLateCopy::new(receipt, self.tracker);
+                let removal = RemoveNowAndIfRecreated::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
                 // Start at once: no consumer can get the item until it is put back.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                remove_in_background(client, session, RemoveWithLateCopy::new(put_back, self.tracker));
+                remove_in_background(client, session, RemoveNowAndIfRecreated::new(put_back, self.tracker));
             }
         }
     }

@@ -30,9 +30,7 @@ pub(in crate::recipes::support) trait PeriodicCheck: Clone + Send + 'static {
 
 impl LateWriteTracker {
     /// Runs a check every [`CHECK_INTERVAL`] while the write can land, and once more afterwards.
-    /// Stops early if `session` ends or the client closes.
-    ///
-    /// If the client has seen no sign of a stall, `landing_deadline` is `None`, and no check runs.
+    /// Stops early if `session` ends or the client closes. Without a sign of a stall, none runs.
     pub(in crate::recipes::support) fn check_during_stall<C: PeriodicCheck>(
         self,
         client: &Client,

@@ -12,7 +12,6 @@
 
 use super::LateWriteTracker;
 use crate::{
-    SessionId,
     client::{Client, Error},
     recipes::support::retry::attempts::WriteAttempt,
     request::Op,
@@ -53,10 +52,7 @@ enum Undecided {
 /// Sends a conditional write, and resends it while a lost copy may still arrive.
 ///
 /// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
-/// * `check` reads the nodes after a `sync`, and returns what they show.
-///
-/// In all results, [`WriteAttempt::Retry`] means "not applied", and `Conflict` means that another
-/// write came first.
+/// * `check` reads the nodes after a `sync`. Its `NotApplied` means only "not so far".
 ///
 /// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
 /// resend would not stop the late copy. Its result is then `Unknown`.
@@ -75,7 +71,6 @@ where
     C: Future<Output = WriteAttempt<T>>,
 {
     let session = client.session();
-    // Notices signs of a stalled server from now on.
     let tracker = LateWriteTracker::begin(client);
     let mut transmission = Transmission::First;
     loop {
@@ -85,7 +80,7 @@ where
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
                 // This copy failed without a conflict, so the lost one can still succeed. Resend.
-                Ok(WriteAttempt::Retry) => continue,
+                Ok(WriteAttempt::NotApplied) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
                 // A timeout or error of the resend says nothing about the lost copy.
                 _ => return Ok(WriteAttempt::Unknown),
@@ -93,33 +88,30 @@ where
         };
 
         match check().await {
-            WriteAttempt::Retry => {}
+            WriteAttempt::NotApplied => {}
             outcome => return Ok(outcome),
         }
 
-        // No copy was applied so far, but `Retry` promises that none ever will be. Even after a
-        // conflict, a reversible write may succeed later. For example, `/a` exists now, but is
-        // deleted before a late `create /a` arrives.
-        if resend_effect == ResendEffect::Reversible && can_stalled_server_deliver(client, tracker) {
+        // No copy was applied so far. The rest decides whether the lost one still can be.
+        if resend_effect == ResendEffect::Reversible && may_still_be_stalled(client, tracker) {
+            // This holds even after a conflict: `/a` may be deleted before a late `create /a`.
             return Ok(WriteAttempt::Unknown);
         }
-        // Otherwise a conflict is final: the lost copy has the same conditions, so it fails too.
-        if undecided == Undecided::ResendConflicted || !may_arrive_after_check(client, session, tracker) {
-            return Ok(WriteAttempt::Retry);
+        if undecided == Undecided::ResendConflicted {
+            // The lost copy has the same conditions as the resend, so it fails too.
+            return Ok(WriteAttempt::NotApplied);
+        }
+        let is_same_session = session.is_some() && client.session() == session;
+        if is_same_session && !tracker.may_be_late(client) {
+            // Neither case at the top of this file applies, so the check is final.
+            return Ok(WriteAttempt::NotApplied);
         }
         transmission = Transmission::Resend;
     }
 }
 
-/// Returns whether the session has changed, or a server may have stalled. In both cases, the lost
-/// copy may arrive after `check` has read the nodes. `session` is that of the first copy.
-fn may_arrive_after_check(client: &Client, session: Option<SessionId>, tracker: LateWriteTracker) -> bool {
-    let is_same_session = session.is_some() && client.session() == session;
-    !is_same_session || tracker.may_be_late(client)
-}
-
-/// Returns whether a stalled server can deliver the lost copy from now on. Without a sign of a
-/// stall, there is no deadline.
-fn can_stalled_server_deliver(client: &Client, tracker: LateWriteTracker) -> bool {
+/// Returns whether a server may have stalled, and its time to deliver the lost copy is not over.
+/// `may_be_late`, in contrast, stays true after that time.
+fn may_still_be_stalled(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

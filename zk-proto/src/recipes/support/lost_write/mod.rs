@@ -30,8 +30,8 @@
 //!
 //! # Sending a write
 //!
-//! Send it through [`with_late_write_tracker`]. Then make a late copy harmless with a method of the
-//! [`LateWriteTracker`]:
+//! Call [`LateWriteTracker::begin`] before the write. Afterwards, make a late copy harmless with
+//! one of these methods. Take care that no `?` skips this step.
 //!
 //! | method | for | what it does if the write may be late | cost |
 //! |---|---|---|---|
@@ -49,8 +49,7 @@
 //! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
-//! If the tracker must outlive a dropped future, or must cover the writes of several
-//! calls, store the result of [`LateWriteTracker::begin`] instead, for example in a guard.
+//! If the clean-up must also follow a dropped future, store the tracker in a guard.
 //!
 //! Only this module asks the session about late writes. [`late_nodes`](super::late_nodes) deletes
 //! the nodes that they create.
@@ -73,7 +72,7 @@ pub(crate) use losses::{AttemptError, DisconnectCount};
 pub(crate) use resend::{WriteError, write_once};
 pub(crate) use wait::WriteSequence;
 
-/// Runs `send`, and passes its output to `handle_result`, which has to deal with a late copy.
+/// Begins a tracker, runs `send`, and passes both results to `handle_result`.
 ///
 /// `handle_result` gets errors too, so a `?` in `send` cannot skip it. Only dropping the future
 /// does. The tracker covers every request that either of them makes.
@@ -107,18 +106,16 @@ where
     S: Future<Output = Result<T, Error>>,
     C: Future<Output = Verdict<T>>,
 {
-    with_late_write_tracker(client, send, |tracker, result| async move {
-        match result {
-            Ok(applied) => return Ok(Verdict::Applied(applied)),
-            Err(error) if error.is_certainly_not_applied() => return Err(error),
-            Err(_) => {}
-        }
-        match check().await {
-            Verdict::NotApplied if tracker.may_be_late(client) => Ok(Verdict::MayLand(tracker)),
-            verdict => Ok(verdict),
-        }
-    })
-    .await
+    let tracker = LateWriteTracker::begin(client);
+    match send().await {
+        Ok(applied) => return Ok(Verdict::Applied(applied)),
+        Err(error) if error.is_certainly_not_applied() => return Err(error),
+        Err(_) => {}
+    }
+    match check().await {
+        Verdict::NotApplied if tracker.may_be_late(client) => Ok(Verdict::MayLand(tracker)),
+        verdict => Ok(verdict),
+    }
 }
 
 /// What is known about the effect of a write.
@@ -140,7 +137,7 @@ impl<T> Verdict<T> {
     pub(crate) fn into_attempt<U>(self, applied: U) -> WriteAttempt<U> {
         match self {
             Self::Applied(_) => WriteAttempt::Applied(applied),
-            Self::NotApplied => WriteAttempt::Retry,
+            Self::NotApplied => WriteAttempt::NotApplied,
             Self::MayLand(_) | Self::Unknown => WriteAttempt::Unknown,
         }
     }
@@ -173,8 +170,6 @@ pub(crate) struct LateWriteTracker(WriteMark);
 
 impl LateWriteTracker {
     /// Returns the tracker for a write that the caller is about to queue.
-    ///
-    /// Prefer [`with_late_write_tracker`]. Where that does not fit, say why in a comment.
     pub(crate) fn begin(client: &Client) -> Self {
         Self(client.write_mark())
     }

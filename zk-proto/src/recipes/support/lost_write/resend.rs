@@ -6,8 +6,8 @@
 //! The client need not wait for that. It resends the create, and whichever copy arrives second
 //! fails with `NodeExists`. Likewise, the second copy of a delete fails with `NoNode`.
 //!
-//! `may_be_late` tests for the sign of a stall: after losing a write, the client has given up on an
-//! unanswered handshake. The tracker ignores writes that were lost before it was created.
+//! [`LateWriteTracker::may_be_late`] tests for the sign of a stall: after losing the write, the
+//! client has given up on an unanswered handshake.
 
 use super::{LateWriteTracker, Verdict};
 use crate::{
@@ -67,7 +67,8 @@ impl LateWriteTracker {
     /// delete too. If the node still exists, resends the delete in two cases:
     ///
     /// * A server may have stalled (`may_be_late`).
-    /// * The client has left `session`. A local or ClickHouse Keeper session may still be alive.
+    /// * The client has left `session`. A local or ClickHouse Keeper session may still be alive, so
+    ///   its lost delete can still land.
     ///
     /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
     /// the verdict is `Unknown`, because any client may have deleted it. It is also `Unknown` if

@@ -48,20 +48,20 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
     tag
 }
 
-/// Records that a guard owns the node at `path`, until the result is dropped. `name` is the node's
-/// name or data. Returns `None` if it has no tag.
-pub(super) fn register_owner(client: &Client, path: &str, name: &str) -> Option<Box<Ownership>> {
+/// Records that a guard owns the node at `path`, until the result is dropped. Returns `None` if the
+/// node's `name_or_data` has no tag.
+pub(super) fn register_owner(client: &Client, path: &str, name_or_data: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
     // Leave out the sequence number: a guard registers before its create, and does not know it yet.
     let tagged_name = client.with_ledger(|ledger| {
         enable_orphan_search(ledger);
-        truncate_after_tag(ledger, &path, name)
+        name_up_to_valid_tag(ledger, &path, name_or_data)
     })?;
     Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_name)))
 }
 
-/// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` says
-/// whether `path` is their full path, their prefix or their parent.
+/// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` is the
+/// constructor of a [`Place`] variant, which says what `path` is: for example, their prefix.
 pub(crate) fn record_created_nodes(
     client: &Client,
     session: SessionId,
@@ -79,6 +79,14 @@ pub(crate) fn record_created_nodes(
     }
 }
 
+/// Records the parent of a work queue's claim at `path`. A claim has its tag in its data, so the
+/// search has to read the data of the session's nodes there.
+pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &str) {
+    let Some(parent) = path::parent(path) else { return };
+    // The zxids only decide which place a full ledger forgets first.
+    record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
+}
+
 /// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
 pub(crate) fn forget_created_node(client: &Client, path: &str) {
     let place = Place::ReleasedNode(client.root().to_server(path).into());
@@ -87,7 +95,7 @@ pub(crate) fn forget_created_node(client: &Client, path: &str) {
 
 /// Returns `name` without what follows its tag, such as a sequence number. Returns `None` if `name`
 /// lacks the tag of the node's parent. `path` is the node's path, including the chroot.
-fn truncate_after_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
+fn name_up_to_valid_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
     let tag = hex(&tag(ledger.tag_key?, path::parent(path)?));
     name.rfind(&tag).map(|at| &name[..at + tag.len()])
 }

@@ -10,7 +10,7 @@
 
 use std::{ops::RangeInclusive, pin::Pin};
 
-use super::truncate_after_tag;
+use super::name_up_to_valid_tag;
 use crate::{
     SessionId, Zxid,
     client::{Background, Client, Error, NodeReservation, Place, SearchScope},
@@ -56,8 +56,8 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // `Below` gives the parents of all released nodes, if they are few and each node had a tag.
-    // Listing their children is enough, unless the tags are in the data, as with a work queue.
+    // If all released nodes had a tag and are below a few parents, it is enough to list those.
+    // But a list shows only names, and a work queue has its tags in the data.
     if let SearchScope::Below(parents) = client.with_ledger(|ledger| ledger.search_scope.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -70,7 +70,7 @@ async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<Stri
     }
     let listed = client.get_ephemerals("/").in_session(session).retry_throttled().await;
     if listed == Err(Error::Server(ErrorCode::Unimplemented)) {
-        // This disables the search for the session, so that it causes no further disconnect.
+        // The ledger then starts no further search in this session, as each would disconnect.
         client.with_ledger(|ledger| ledger.lacks_get_ephemerals = true);
     }
     listed
@@ -119,10 +119,11 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
     Ok(Some(NodeToDelete::by_zxid(client, path, reservation)))
 }
 
+/// The expected tag depends on the parent of `path`.
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
         // The ledger has names without their sequence numbers, which follow the tag.
-        truncate_after_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
+        name_up_to_valid_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }
 

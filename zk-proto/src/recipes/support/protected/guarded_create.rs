@@ -53,16 +53,19 @@ impl OwnNode {
         result.map_err(Error::from)
     }
 
-    /// Called when the node exists, after this many `attempts` to create it.
+    /// Clears `late_create` if no copy of the create can arrive any more. Called when the node
+    /// exists, after this many `attempts` to create it.
     fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // Suppose that the only attempt lost its reply, and `find` returned a node. With a common
-        // prefix such as `lock-`, that node may be another caller's, and our create may yet arrive.
-        let may_be_other_callers_node = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
-        if attempts == 1 && !may_be_other_callers_node {
-            // The only copy of the create has arrived.
+        // A single attempt has arrived if its node exists. But with a common prefix such as
+        // `lock-`, `find` may have returned another caller's node.
+        let has_common_prefix = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
+        if attempts == 1 && !has_common_prefix {
             self.late_create = None;
-        } else if let Some(tracker) = self.late_create() {
-            // Keeps `late_create` only if the client has seen a sign of a stall.
+            return;
+        }
+        // A copy may be missing. It can still arrive only if a server has stalled, which the
+        // tracker knows.
+        if let Some(tracker) = self.late_create_tracker() {
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
     }
@@ -70,8 +73,8 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far. It must attach that to its request, so
-    /// that the session can continue the count.
+    /// `send` gets the number of such disconnects so far, and must attach it to its request. The
+    /// session needs it to recognize a resend, and to report whether that has caused a disconnect.
     ///
     /// # Errors
     ///
@@ -92,9 +95,11 @@ impl OwnNode {
                 Err(error) => error,
             };
             match disconnects.count_error(&error) {
-                // `Lost` is the error after which `write_once` searches and resends.
+                // After `Lost`, `create` searches for the node and resends.
                 AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(Error::Lost),
-                AttemptError::LostTooOften | AttemptError::Other => Err(error),
+                // The count has reached its limit, so give up.
+                AttemptError::LostTooOften => Err(error),
+                AttemptError::Other => Err(error),
             }
         };
         self.create(write, find).await
@@ -109,12 +114,10 @@ impl OwnNode {
 
     /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
     /// because sequence numbers restart if the parent is recreated.
-    ///
-    /// A restored backup can bring the node back after its release. So this records its prefix and
-    /// zxid for the task that deletes such [orphans]. That task skips the node while `reservation`,
-    /// an in-memory mark, exists.
+    /// `reservation` marks the node as in use, so that the client's other tasks leave it alone.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
+        // Lets the client delete the node again if a restored backup brings it back.
         orphans::record_created_nodes(
             &self.client,
             self.session,

@@ -32,7 +32,7 @@ use crate::{
     record::{Acl, Stat},
 };
 
-pub(crate) use own_node::OwnNode;
+pub(crate) use own_node::{LateCreate, OwnNode};
 
 /// The node to create.
 #[derive(Clone, Copy, Debug)]
@@ -75,18 +75,16 @@ pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<
     create_followed_by(client, session, spec, &|| ()).await
 }
 
-/// As [`create`], and lets the caller pipeline a request behind the create's retry.
-///
-/// A lock pipelines a child list behind its create. If the parent is missing, both fail, and the
-/// client creates the parent and retries. It then calls `after_retry_queued`, so that the lock can
-/// list again in the same round trip.
+/// As [`create`], and calls `after_parent_retry` when it has queued the create again because the
+/// parent was missing. A lock pipelines a child list behind its create. Without the parent, both
+/// fail, and the callback lets the lock pipeline its list again.
 ///
 /// With a common prefix, a background task runs the create, and the callback is not used.
 pub(crate) async fn create_followed_by(
     client: &Client,
     session: SessionId,
     spec: &NodeSpec<'_>,
-    after_retry_queued: &(dyn Fn() + Sync),
+    after_parent_retry: &(dyn Fn() + Sync),
 ) -> Result<OwnNode, Error> {
     let path = child(spec.parent, spec.prefix);
     // The guard comes first, so that a cancelled call leaves no node. It gets its path later.
@@ -94,7 +92,7 @@ pub(crate) async fn create_followed_by(
     let container = UnusedContainer::new(client, spec.parent, spec.is_nested);
     let creator = Creator { client, session, spec, path: &path, container };
     if spec.is_unique {
-        creator.create_unique(&mut guard, after_retry_queued).await?;
+        creator.create_unique(&mut guard, after_parent_retry).await?;
     } else {
         creator.create_with_common_prefix(&mut guard).await?;
     }
@@ -117,14 +115,13 @@ struct Creator<'a> {
 }
 
 impl Creator<'_> {
-    async fn create_unique(&self, guard: &mut OwnNode, after_retry_queued: &(dyn Fn() + Sync)) -> Result<(), Error> {
+    async fn create_unique(&self, guard: &mut OwnNode, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(), Error> {
         let Self { client, session, spec, .. } = *self;
         let send =
-            || async { with_parents(|| self.create_parent(), || self.send_unique(after_retry_queued)).await.map(Some) };
+            || async { with_parents(|| self.create_parent(), || self.send_unique(after_parent_retry)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // If the create succeeds, `tracker` tells whether a lost copy of it can still arrive. If
-        // the create fails, dropping `guard` cleans up.
+        // `tracker` is needed only after a success. After an error, dropping `guard` cleans up.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.
@@ -135,15 +132,14 @@ impl Creator<'_> {
         Ok(())
     }
 
-    async fn send_unique(&self, after_retry_queued: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
+    async fn send_unique(&self, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
         let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let pipeline_behind_retry = async {
-            let is_retry = self.container.was_missing();
-            if is_retry {
-                after_retry_queued();
+            if self.container.was_missing() {
+                after_parent_retry();
             }
         };
-        // `join` polls the create first, which queues it.
+        // `join` polls the create first, so that is queued before the callback runs.
         let (created, ()) = join(create.in_session(self.session).into_future(), pipeline_behind_retry).await;
         created
     }
@@ -155,8 +151,9 @@ impl Creator<'_> {
         let (created_path, reservation) = guard.create(send, find).await?;
         let path_prefix = self.path;
         guard.set_reserved_path(path_prefix, created_path, reservation);
-        // This deletes unreserved duplicates, so it must start after this node is reserved.
-        guard.remove_late_nodes();
+        // A late create would make a duplicate. This deletes any unreserved node with the prefix,
+        // so it must start after this node is reserved.
+        guard.remove_if_created_late();
         Ok(())
     }
 

@@ -9,7 +9,7 @@
 
 use crate::{
     SessionId, Zxid,
-    client::{Client, Error, Ownership, Place},
+    client::{Client, Error, Ownership},
     path,
     recipes::support::{
         cleanup::{self, Removable},
@@ -19,8 +19,21 @@ use crate::{
     },
 };
 
-/// Tracks whether a create can arrive late, and how to find the node that it would make.
-type LateCreate = Box<(LateWriteTracker, NodeToDelete)>;
+/// A copy of the create that a stalled server may still deliver.
+#[derive(Clone, Debug)]
+pub(crate) struct LateCreate {
+    /// Knows whether, and until when, the copy can arrive.
+    tracker: LateWriteTracker,
+    /// How to find the node that it would make.
+    node: NodeToDelete,
+}
+
+impl LateCreate {
+    /// Has the client look for that node, and delete it, for as long as the copy can arrive.
+    pub(crate) fn remove_if_created_late(&self, client: &Client, session: SessionId) {
+        self.tracker.remove_if_created_late(client, session, &self.node);
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct OwnNode {
@@ -30,7 +43,7 @@ pub(crate) struct OwnNode {
     /// `None` when there is nothing to delete.
     pub(super) to_delete: Option<NodeToDelete>,
     /// `None` once a late create is ruled out.
-    pub(super) late_create: Option<LateCreate>,
+    pub(super) late_create: Option<Box<LateCreate>>,
     /// Marks the node as in use. A restored backup can bring released nodes back. So after a
     /// reconnect, the client deletes its recipe nodes that lack this mark, the [orphans].
     ownership: Option<Box<Ownership>>,
@@ -45,16 +58,13 @@ pub(crate) struct OwnNode {
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
-        // A `ByToken` node (a work queue's claim) can be recognized only by its data. So the search
-        // for orphans must read the children of this parent. The zxid range is unused.
-        if let (NodeToDelete::ByToken { .. }, Some(parent)) = (&to_delete, path::parent(&path)) {
-            orphans::record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
+        if matches!(to_delete, NodeToDelete::ByToken { .. }) {
+            orphans::record_claim_parent(client, session, &path);
         }
-        let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name());
+        let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name_or_data());
         let connections = client.connection_count();
-        // The guard owns the tracker, so that `Drop` cleans up even after a cancelled call.
         let tracker = LateWriteTracker::begin(client);
-        let late_create = Some(Box::new((tracker, to_delete.clone())));
+        let late_create = Some(Box::new(LateCreate { tracker, node: to_delete.clone() }));
         Self {
             client: client.clone(),
             session,
@@ -93,7 +103,7 @@ impl OwnNode {
     /// Until then, the node makes a late create fail with `NodeExists`.
     pub(crate) fn delete_after_stall(mut self) {
         // Without a late create, dropping `self` starts the delete at once.
-        let Some(tracker) = self.late_create() else { return };
+        let Some(tracker) = self.late_create_tracker() else { return };
         let session = self.session;
         let Some(node) = self.take_for_removal() else { return };
         self.client.spawn(move |client| async move {
@@ -139,9 +149,9 @@ impl OwnNode {
     }
 
     /// Has the client delete any node that a late create makes.
-    pub(super) fn remove_late_nodes(&mut self) {
-        if let Some((tracker, to_delete)) = self.late_create.take().as_deref() {
-            tracker.remove_if_created_late(&self.client, self.session, to_delete);
+    pub(super) fn remove_if_created_late(&mut self) {
+        if let Some(late_create) = self.late_create.take() {
+            late_create.remove_if_created_late(&self.client, self.session);
         }
     }
 
@@ -178,11 +188,15 @@ impl OwnNode {
         &self.client
     }
 
-    pub(crate) fn late_create(&self) -> Option<LateWriteTracker> {
-        self.late_create.as_deref().map(|(tracker, _)| *tracker)
+    pub(crate) fn may_be_created_late(&self) -> bool {
+        self.late_create.is_some()
     }
 
-    pub(crate) fn late_create_and_node(&self) -> Option<LateCreate> {
+    pub(crate) fn late_create_tracker(&self) -> Option<LateWriteTracker> {
+        self.late_create.as_ref().map(|late_create| late_create.tracker)
+    }
+
+    pub(crate) fn clone_late_create(&self) -> Option<Box<LateCreate>> {
         self.late_create.clone()
     }
 }
@@ -193,7 +207,7 @@ impl Drop for OwnNode {
             cleanup::remove_in_background(&self.client, self.session, node);
         } else {
             // There is no node now, but a late create may still make one.
-            self.remove_late_nodes();
+            self.remove_if_created_late();
         }
     }
 }
@@ -202,7 +216,7 @@ impl Drop for OwnNode {
 /// [orphan](orphans) and deleted twice.
 struct ReleasedNode {
     to_delete: NodeToDelete,
-    late_create: Option<LateCreate>,
+    late_create: Option<Box<LateCreate>>,
     _ownership: Option<Box<Ownership>>,
 }
 
@@ -214,8 +228,8 @@ impl Removable for ReleasedNode {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.to_delete.try_remove(client, session).await?;
         // Only now look for a late create: it may have been in flight when the removal began.
-        if let Some((tracker, to_delete)) = self.late_create.as_deref() {
-            tracker.remove_if_created_late(client, session, to_delete);
+        if let Some(late_create) = &self.late_create {
+            late_create.remove_if_created_late(client, session);
         }
         Ok(())
     }

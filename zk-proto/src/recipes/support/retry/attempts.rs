@@ -18,8 +18,8 @@ pub(crate) enum WriteAttempt<T = ()> {
     Applied(T),
     /// Another client has written first.
     Conflict,
-    /// Not applied, for reasons other than another client's write.
-    Retry,
+    /// The write has failed without a conflict, and can be retried.
+    NotApplied,
     /// The time limit has passed, and nothing was changed.
     TimedOut,
     /// The write may or may not have been applied.
@@ -115,17 +115,17 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Waits for the next session, after an attempt's session has ended before anything was
-    /// applied. Returns `Retry`, or `TimedOut` if the time limit passes first.
+    /// applied. Returns `NotApplied`, or `TimedOut` if the time limit passes first.
     pub(crate) async fn next_session<T>(&self) -> Result<WriteAttempt<T>, Error> {
         let connected = self.within_deadline(self.client.connected()).await?;
-        Ok(if connected.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
+        Ok(if connected.is_some() { WriteAttempt::NotApplied } else { WriteAttempt::TimedOut })
     }
 
-    /// Backs off after the server has throttled an attempt. Returns `Retry`, or `TimedOut` if the
-    /// time limit passes first.
+    /// Backs off after the server has throttled an attempt. Returns `NotApplied`, or `TimedOut` if
+    /// the time limit passes first.
     pub(crate) async fn back_off_after_throttling<T>(&self) -> Result<WriteAttempt<T>, Error> {
         let waited = self.within_deadline(throttling_backoff(self.client)).await?;
-        Ok(if waited.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
+        Ok(if waited.is_some() { WriteAttempt::NotApplied } else { WriteAttempt::TimedOut })
     }
 
     /// Returns `Some` if this attempt ends the operation, even by a timeout, and `None` if the
@@ -135,7 +135,7 @@ impl<'a> RetryLoop<'a> {
             WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
             WriteAttempt::Unknown => Some(Outcome::Unknown),
             // Only conflicts count as failures of the policy.
-            WriteAttempt::Retry => None,
+            WriteAttempt::NotApplied => None,
             WriteAttempt::Conflict => {
                 let may_retry = self.backoff().await?;
                 if may_retry { None } else { Some(Outcome::NotApplied(Reason::GaveUp)) }

@@ -160,7 +160,7 @@ impl RetryTrigger {
     }
 
     async fn wait_until(&self, condition: impl Fn(&Retries) -> bool) {
-        let mut wait = self.waiters.wait();
+        let mut wait = self.waiters.registration();
         poll_fn(|cx| {
             wait.register(cx);
             if condition(&self.lock()) { Poll::Ready(()) } else { Poll::Pending }

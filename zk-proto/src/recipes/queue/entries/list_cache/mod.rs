@@ -115,7 +115,7 @@ impl ListCache {
     /// Waits until the list's insertion count differs from `known_count`, or the list is
     /// dropped.
     pub(crate) async fn wait_for_insertion(&self, known_count: u64) {
-        let mut wait = self.waiters.wait();
+        let mut wait = self.waiters.registration();
         poll_fn(|cx| {
             wait.register(cx);
             match self.with_list(|list| list.insertions) {
