@@ -129,9 +129,8 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         backoff.reset();
-        // Hand the partition and its lock to the caller. `standalone_channel` acts as a oneshot
-        // channel: releasing the partition drops `release_signal`, which completes
-        // `released.ended()`.
+        // Hand the partition and its lock to the caller. Releasing the partition drops
+        // `release_signal`, which completes `released.ended()`.
         let (release_signal, released) = standalone_channel(());
         status.offer(partition.clone(), PartitionLock { guard, release_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.

@@ -5,6 +5,9 @@
 //! 3. It counts all lease nodes. If there are more than the maximum, it waits for releases.
 //! 4. It releases the internal lock.
 //!
+//! A call for 5 leases under a changeable maximum of 3 waits for a change before step 1. With the
+//! lock, it would block calls for fewer leases.
+//!
 //! With kazoo's layout, the caller waits for room before step 2 instead, and deletes its nodes
 //! again if step 3 finds too many.
 //!
@@ -29,7 +32,7 @@ use crate::{
     client::Error,
     code::ErrorCode,
     recipes::{
-        contention::{HolderLimit, PendingTry, WhenBusy, always_blocking as any_name},
+        contention::{HolderLimit, PendingTry, WhenBusy},
         support::{
             cleanup::wait_for_removals,
             futures::{join, join_all},
@@ -97,22 +100,16 @@ impl Semaphore {
     async fn attempt(&self, session: SessionId, count: usize, when_busy: WhenBusy) -> Result<Attempt, SemaphoreError> {
         // kazoo stores the maximum in the semaphore's node, and all clients must agree with it.
         self.check_stored_maximum().await?;
-        // A maximum that is stored in a node can change. A call for 5 leases under a maximum of 3
-        // waits for such a change first. If it waited with the lock, it would block calls for fewer
-        // leases.
-        if when_busy == WhenBusy::Wait && count > 1 && self.wait_if_maximum_too_low(session, count).await? {
-            return Ok(Attempt::MaximumChanged);
-        }
-        if when_busy == WhenBusy::Return {
-            // Leases that this client has just dropped must not count as held.
-            wait_for_removals(&self.lock_queue.client, &self.leases_path, any_name).await;
-            // A snapshot has the names of all lease nodes, and the maximum.
-            let snapshot = self.snapshot(session).await?;
-            if !snapshot.has_room(count) {
-                return Ok(Attempt::Busy);
+        match when_busy {
+            WhenBusy::Wait => {
+                if count > 1 && self.wait_if_maximum_too_low(session, count).await? {
+                    return Ok(Attempt::MaximumChanged);
+                }
             }
-            if let Some(limit) = self.limit_for_lock_free_try(count) {
-                return self.try_without_lock(session, limit).await;
+            WhenBusy::Return => {
+                if let Some(outcome) = self.try_without_lock(session, count).await? {
+                    return Ok(outcome);
+                }
             }
         }
 
@@ -132,19 +129,27 @@ impl Semaphore {
         Ok(outcome)
     }
 
-    /// Returns the limit for `try_without_lock`, or `None` if the try needs the internal lock.
-    /// Skipping the lock requires a fixed maximum and Curator's layout, whose sequence numbers show
-    /// which nodes are older.
-    fn limit_for_lock_free_try(&self, count: usize) -> Option<HolderLimit> {
-        match self.max {
+    /// Returns the outcome of a try, or `None` if the try needs the internal lock.
+    async fn try_without_lock(&self, session: SessionId, count: usize) -> Result<Option<Attempt>, SemaphoreError> {
+        // Leases that this client has just dropped must not count as held.
+        let any_name = |_: &str| true;
+        wait_for_removals(&self.lock_queue.client, &self.leases_path, any_name).await;
+        // A snapshot has the names of all lease nodes, and the maximum.
+        if !self.snapshot(session).await?.has_room(count) {
+            return Ok(Some(Attempt::Busy));
+        }
+        let limit = match self.max {
+            // `None` for kazoo's layout, which has no sequence numbers to show the older nodes.
             Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
             Maximum::Fixed(_) | Maximum::Node(_) => None,
-        }
+        };
+        let Some(limit) = limit else { return Ok(None) };
+        self.try_one_lease(session, limit).await.map(Some)
     }
 
     /// Acquires one lease without the internal lock. Succeeds if no other call is queued at that
     /// lock, and the older leases leave room.
-    async fn try_without_lock(&self, session: SessionId, limit: HolderLimit) -> Result<Attempt, SemaphoreError> {
+    async fn try_one_lease(&self, session: SessionId, limit: HolderLimit) -> Result<Attempt, SemaphoreError> {
         if self.lock_queue.is_busy().await? {
             return Ok(Attempt::Busy);
         }
@@ -190,20 +195,22 @@ impl Semaphore {
         when_busy: WhenBusy,
     ) -> Result<Attempt, SemaphoreError> {
         let (leases, snapshot) = self.create_and_count(lock_node.session(), count).await?;
-        let failure = if !snapshot.contains_all(&leases) {
-            Attempt::Interrupted
-        } else if self.fits(&snapshot, &leases, when_busy) {
+        if !snapshot.contains_all(&leases) {
+            delete_all(leases).await?;
+            return Ok(Attempt::Interrupted);
+        }
+        if self.fits(&snapshot, &leases, when_busy) {
             return Ok(Attempt::Granted(Grant { leases, max: snapshot.max }));
-        } else if when_busy == WhenBusy::Return {
-            Attempt::Busy
-        } else {
-            match self.wait_for_room(lock_node, &leases, count).await? {
-                Some(max) => return Ok(Attempt::Granted(Grant { leases, max })),
-                None => Attempt::Interrupted,
-            }
+        }
+        if when_busy == WhenBusy::Return {
+            delete_all(leases).await?;
+            return Ok(Attempt::Busy);
+        }
+        let Some(max) = self.wait_for_room(lock_node, &leases, count).await? else {
+            delete_all(leases).await?;
+            return Ok(Attempt::Interrupted);
         };
-        delete_all(leases).await?;
-        Ok(failure)
+        Ok(Attempt::Granted(Grant { leases, max }))
     }
 
     /// Steps 2 and 3 as in kazoo: creates the lease nodes only when there is room.

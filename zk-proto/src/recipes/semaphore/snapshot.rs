@@ -117,7 +117,7 @@ impl Semaphore {
         lock_node: &OwnNode,
     ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
         loop {
-            match self.watch_once(lock_node.session(), lock_node).await {
+            match self.watch_once(lock_node).await {
                 Err(SemaphoreError::Client(error)) => {
                     wait_if_retryable_in_session(&self.lock_queue.client, error).await?
                 }
@@ -126,11 +126,8 @@ impl Semaphore {
         }
     }
 
-    async fn watch_once(
-        &self,
-        session: SessionId,
-        lock_node: &OwnNode,
-    ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
+    async fn watch_once(&self, lock_node: &OwnNode) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {
+        let session = lock_node.session();
         let client = &self.lock_queue.client;
         let list = client.get_children(&self.leases_path).watch().in_session(session).resend();
         let lock_read = client.get_data(lock_node.path()).watch().in_session(session).resend();
@@ -141,7 +138,7 @@ impl Semaphore {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let (leases, on_leases) = match list {
+        let (leases, leases_watcher) = match list {
             Ok((leases, stat, watcher)) => {
                 (leases, Some(CheckedWatcher::of_children(client, &self.leases_path, stat, watcher)))
             }
@@ -149,6 +146,7 @@ impl Semaphore {
             Err(error) => return Err(error.into()),
         };
         let (max, max_watcher) = max?;
-        Ok(Some((Snapshot { leases, max }, Watchers { leases: on_leases, max: max_watcher, lock_node: lock_watcher })))
+        let watchers = Watchers { leases: leases_watcher, max: max_watcher, lock_node: lock_watcher };
+        Ok(Some((Snapshot { leases, max }, watchers)))
     }
 }

@@ -23,19 +23,23 @@ pub(super) async fn poll_in_background<T: Send + 'static>(
 ) -> Option<T> {
     // The caller makes the first poll, so that the future's request is queued before any that the
     // caller makes later.
-    if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+    if let Poll::Ready(output) = poll_once(&mut future).await {
         return Some(output);
     }
+    // A shared cell that both sides change. Each side is woken when the other drops its end.
     let (publisher, subscription) = standalone_channel(Progress { future: Some(future), output: None });
     let caller = CancelOnDrop(subscription);
     client.spawn(|_| async move {
         first! {
             () = publisher.unsubscribed() => {},
-            // The task then ends and drops the publisher, which wakes the caller.
             output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
         }
     });
     caller.0.wait_for_or_end(|shared| shared.output.take()).await
+}
+
+async fn poll_once<T>(future: &mut BoxFuture<'static, T>) -> Poll<T> {
+    poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
 }
 
 struct Progress<T> {

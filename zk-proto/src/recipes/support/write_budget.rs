@@ -49,7 +49,8 @@ impl WriteBudget {
 
     /// Sends padding after a server has applied `ops` in `transaction_count` transactions. Stops
     /// when the average size is down to [`MAX_AVERAGE_BYTES`], or when there are as many
-    /// transactions as there would be without batching.
+    /// transactions as there would be without batching. Bytes that earlier transactions left
+    /// unused count as `credit`: a batch of 24 KiB leaves 40 KiB for later ones.
     ///
     /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
     /// the check causes no failure entry in the audit log. Padding also works without that node,
@@ -60,8 +61,6 @@ impl WriteBudget {
     pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transaction_count: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let padding_count = self.client.with_write_credit(|credit| {
-            // Each transaction may use `MAX_AVERAGE_BYTES`. The client saves the unused bytes in
-            // `credit`: a batch of 24 KiB leaves 40 KiB for later ones.
             let allowed = *credit as usize + transaction_count * MAX_AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
             let max_padding = ops.len() - transaction_count;

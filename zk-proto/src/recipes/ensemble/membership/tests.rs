@@ -48,7 +48,7 @@ fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
     let cases = [
         // Further copies of the same version can only add servers.
         Case { own: "0.0.0.0", versions: [0, 0, 0], expected: "a:2181,b:2181,c:2181" },
-        // A new version replaces the members, but one with a wildcard host keeps its known address.
+        // A new version replaces the members. A member with a wildcard host keeps its address.
         Case { own: "[::]", versions: [1, 2, 3], expected: "a:2181,b:2181,c:2181" },
         // `localhost` is not a wildcard, so it counts as one more address.
         Case { own: "localhost", versions: [1, 1, 1], expected: "a:2181,b:2181,c:2181,localhost:2181" },
@@ -166,8 +166,9 @@ fn ports_are_those_that_clients_use() {
         // Members inherit the scheme too.
         Case { seeds: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
         Case { seeds: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
-        // With mixed seeds, the client prefers TLS, and infers nothing from the plain seed. So
-        // server 1 is `zk1:2281`. The plain seed then matches no member, and stays as well.
+        // With mixed seeds, the client prefers TLS, and infers nothing from the plain seed. The
+        // TLS seed's port is unlisted, so the proxy rule gives server 1 the address `zk1:2281`. The
+        // plain seed then matches no member, and stays as well.
         Case {
             seeds: "tcp://zk1:2181,tls://zk2:2281",
             config: old,

@@ -47,7 +47,7 @@ struct AdditionQueues(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// Keyed by the number's path on the server. A queue is here as long as its writer runs.
-    queues: BTreeMap<Arc<str>, AdditionQueue>,
+    by_path: BTreeMap<Arc<str>, AdditionQueue>,
     /// The id of the next addition, in any queue.
     next_id: u64,
 }
@@ -131,14 +131,14 @@ impl QueueGuard {
             let mut state = queues.lock();
             let id = state.next_id;
             state.next_id += 1;
-            let is_new = !state.queues.contains_key(&path);
+            let is_new = !state.by_path.contains_key(&path);
             let new_queue = || AdditionQueue {
                 number: number.clone(),
                 additions: BTreeMap::new(),
                 maybe_applied_below_id: 0,
                 writer_waker: None,
             };
-            let queue = state.queues.entry(path.clone()).or_insert_with(new_queue);
+            let queue = state.by_path.entry(path.clone()).or_insert_with(new_queue);
             if queue.number.layout != number.layout || !queue.number.update.has_same_node_and_options(&number.update) {
                 return None;
             }
@@ -156,7 +156,7 @@ impl QueueGuard {
 
     fn withdraw(&self) -> Withdrawal {
         let mut state = self.queues.lock();
-        let Some(queue) = state.queues.get_mut(&self.path) else { return Withdrawal::TooLate };
+        let Some(queue) = state.by_path.get_mut(&self.path) else { return Withdrawal::TooLate };
         let Some(_addition) = queue.additions.remove(&self.id) else { return Withdrawal::TooLate };
         let withdrawal =
             if self.id < queue.maybe_applied_below_id { Withdrawal::MaybeApplied } else { Withdrawal::NotApplied };

@@ -8,6 +8,8 @@
 //! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
 //!   not part of any later attempt.
 //! * An addition that is out of range is left out of the sum, and fails alone.
+//! * A queue's `maybe_applied_below_id` marks the additions that are in a write that may be
+//!   applied. If such an addition gets no result, its outcome is unknown.
 
 use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
 
@@ -22,8 +24,7 @@ use crate::{
 };
 
 pub(super) struct Writer {
-    /// The client's waiting additions, by path. In each queue, those with an id below
-    /// `maybe_applied_below_id` are in a write that may be applied.
+    /// The client's waiting additions, in one queue for each path.
     queues: Arc<AdditionQueues>,
     path: Arc<str>,
     batch: Batch,
@@ -61,17 +62,17 @@ impl Writer {
         let mut state = self.queues.lock();
         // If the update fails before its first attempt, these additions get the error.
         self.batch = Batch { end_id: state.next_id, ..Batch::default() };
-        let has_additions = state.queues.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
+        let has_additions = state.by_path.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
         if !has_additions {
             self.has_removed_queue = true;
-            state.queues.remove(&self.path);
+            state.by_path.remove(&self.path);
         }
         has_additions
     }
 
     fn dequeue_batch(&self) -> BTreeMap<u64, Addition> {
         let mut state = self.queues.lock();
-        let Some(queue) = state.queues.get_mut(&self.path) else { return BTreeMap::new() };
+        let Some(queue) = state.by_path.get_mut(&self.path) else { return BTreeMap::new() };
         let later = queue.additions.split_off(&self.batch.end_id);
         std::mem::replace(&mut queue.additions, later)
     }
@@ -84,7 +85,7 @@ impl Drop for Writer {
         if self.has_removed_queue {
             return;
         }
-        let Some(queue) = self.queues.lock().queues.remove(&self.path) else { return };
+        let Some(queue) = self.queues.lock().by_path.remove(&self.path) else { return };
         for (id, addition) in queue.additions {
             let may_be_applied = id < queue.maybe_applied_below_id;
             let reply = if may_be_applied { Reply::UNKNOWN } else { Reply::NotBatched };
@@ -107,7 +108,7 @@ impl Batch {
     /// Records each addition's result, and marks the additions as possibly applied.
     /// Returns the write that adds them to the node `found`. A missing node (`None`) is zero.
     fn prepare_attempt(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
-        let Some(queue) = state.queues.get_mut(path) else { return Change::None };
+        let Some(queue) = state.by_path.get_mut(path) else { return Change::None };
         let AtomicNumber { update, layout } = &queue.number;
         let accepts_new_additions = !self.has_attempted || !update.has_attempt_limit();
         if accepts_new_additions {
@@ -150,23 +151,24 @@ impl Batch {
 }
 
 impl Addition {
-    /// Stores the reply in the one-shot channel `self.reply`, whose drop wakes the caller. Do not
-    /// hold the mutex of the queues meanwhile, because a waker may start another addition.
+    /// Do not hold the mutex of the queues meanwhile, because a waker may start another addition.
     fn send_reply(self, reply: Reply) {
         self.reply.with(|slot| *slot = Some(reply));
+        // This wakes the caller.
+        drop(self.reply);
     }
 }
 
 /// Records that all writes so far have certainly failed. A caller that times out before the next
 /// attempt then gets `NotApplied` instead of `Unknown`.
 fn mark_all_unapplied(queues: &AdditionQueues, path: &str) {
-    if let Some(queue) = queues.lock().queues.get_mut(path) {
+    if let Some(queue) = queues.lock().by_path.get_mut(path) {
         queue.maybe_applied_below_id = 0;
     }
 }
 
 async fn wait_until_empty(queues: &AdditionQueues, path: &str) {
-    poll_fn(|cx| match queues.lock().queues.get_mut(path) {
+    poll_fn(|cx| match queues.lock().by_path.get_mut(path) {
         Some(queue) if !queue.additions.is_empty() => {
             queue.writer_waker = Some(cx.waker().clone());
             Poll::Pending

@@ -84,7 +84,7 @@ async fn create_one(
 ) -> Result<(), Error> {
     loop {
         let attempt = async {
-            let acl = acl_source.for_node(client, path, role).await?;
+            let acl = acl_source.acl_for(client, path, role).await?;
             client.create(path, b"").mode(mode).optional_acl(acl.as_deref()).await
         };
         match attempt.await {
@@ -124,11 +124,10 @@ pub(super) enum Role {
 /// The ACL that the caller has given.
 #[derive(Clone, Copy)]
 pub(super) enum AclSource<'a> {
-    /// The ACL of one node. Its parents take it only if the client has no default for them.
+    /// The ACL of one node.
     Call(Option<&'a [Acl]>),
     /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
-    /// recipe must be able to create them again. Only a default ACL that the program has chosen for
-    /// a parent's specific path overrides it.
+    /// recipe must be able to create them again.
     Recipe(Option<&'a [Acl]>),
     /// The ACL of all missing nodes.
     Exactly(&'a [Acl]),
@@ -136,8 +135,16 @@ pub(super) enum AclSource<'a> {
 
 impl<'a> AclSource<'a> {
     /// Returns the ACL for a missing node, or `None` for the client's default. `path` is the full
-    /// path on the server, so `client` must have no chroot.
-    async fn for_node(self, client: &Client, path: &str, role: Role) -> Result<Option<Cow<'a, [Acl]>>, Error> {
+    /// path on the server, so `client` must have no chroot. In each row, the first that exists
+    /// wins:
+    ///
+    /// | source | role | ACL |
+    /// |---|---|---|
+    /// | `Exactly` | any | the given one |
+    /// | others | `Node` | the given one; the client's default |
+    /// | `Recipe` | `Parent` | the default for this path; the given one; the general default |
+    /// | others | others | the default for this path; the general default; the given one |
+    async fn acl_for(self, client: &Client, path: &str, role: Role) -> Result<Option<Cow<'a, [Acl]>>, Error> {
         let acl = match self {
             Self::Exactly(acl) => return Ok(Some(acl.into())),
             Self::Call(None) | Self::Recipe(None) => return Ok(None),
@@ -148,9 +155,7 @@ impl<'a> AclSource<'a> {
             return Ok(Some(acl.into()));
         }
         let takes_default = client.default_acl().is_some_and(|default| match (self, role) {
-            // A recipe's ACL yields only to a default for this specific path.
             (Self::Recipe(_), Role::Parent) => default.override_for(path).is_some(),
-            // Otherwise, the client's general default counts too.
             _ => default.for_node(path).is_some(),
         });
         // `derive_from_child` extends `acl` if it would keep this client from creating the child.

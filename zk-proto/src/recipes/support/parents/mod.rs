@@ -1,8 +1,11 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
-//! The `ensure_*` functions all call [`create_missing`], and differ in the nodes' modes and ACLs.
-//! An empty list of modes makes all nodes persistent. The `Role` says whether the ACL is meant for
-//! the last node of the path (`Node`), or for a child of it (`Parent`).
+//! The `ensure_*` functions all call [`create_missing`] with:
+//!
+//! * Whose ACL it is. The parents take that of a `Call` only if the client has no default ACL. That
+//!   of a `Recipe` covers them too.
+//! * The modes, from the last node of the path upwards. Further nodes are normally persistent.
+//! * Whether the ACL is meant for the last node (`Role::Node`) or for its child (`Role::Parent`).
 //!
 //! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
 //! `ensure_container` creates that node as a container, and `/locks` by default as persistent.
