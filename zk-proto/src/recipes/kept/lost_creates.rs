@@ -54,7 +54,7 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
-    /// Returns the tracker of the oldest lost create. A tracker also covers all later requests.
+    /// Returns the tracker of the oldest lost create. Waiting for it also waits for later writes.
     pub(super) fn oldest_tracker(&self) -> Option<LateWriteTracker> {
         self.lock().first().map(|create| create.tracker)
     }
@@ -68,6 +68,18 @@ impl LostCreates {
     }
 }
 
+/// Which paths a late create can have used.
+#[derive(Clone)]
+pub(super) enum Naming {
+    /// Exactly the path in the request.
+    Fixed,
+    /// The path in the request, followed by any sequence number.
+    Sequential {
+        /// The path of the node that is being kept, which must stay.
+        kept_path: Option<String>,
+    },
+}
+
 impl StepContext {
     /// Awaits `create`, whose data is `data`, and remembers it if its outcome stays unknown.
     pub(super) async fn track_create<T>(
@@ -75,9 +87,8 @@ impl StepContext {
         data: &Bytes,
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        // Record the create before sending it, so that it is remembered even if this future is
-        // dropped. `with_late_write_tracker` does not fit here, because the cleanup comes later, in
-        // `sweep_late_creates`.
+        // Record the create before sending it. `sweep_late_creates` needs the tracker later, even
+        // if this future is dropped.
         let tracker = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { tracker, data: data.clone() });
         let result = create.await;
@@ -100,11 +111,13 @@ impl StepContext {
     /// deletes its node if it appears.
     pub(super) fn sweep_late_creates(&self, naming: Naming) {
         let lost = match naming {
-            // Suppose `except` is `worker-0000000000`. If that node and its parent are deleted, the
-            // numbers restart, and a late create can get the same name. This sweep would skip it.
-            // So remember the creates for a second sweep, when the kept node is removed.
-            Naming::Sequential { except: Some(_) } => self.spec.lost_creates.lock().clone(),
-            Naming::Sequential { except: None } | Naming::Fixed => std::mem::take(&mut *self.spec.lost_creates.lock()),
+            // Remember the creates for a second sweep, when the kept node is removed. This sweep
+            // skips `kept_path`, but a late create can get that path too: the numbers restart if
+            // the parent is recreated.
+            Naming::Sequential { kept_path: Some(_) } => self.spec.lost_creates.lock().clone(),
+            Naming::Sequential { kept_path: None } | Naming::Fixed => {
+                std::mem::take(&mut *self.spec.lost_creates.lock())
+            }
         };
         for LostCreate { tracker, data } in lost {
             let node = LateNode { path: self.path.clone(), naming: naming.clone(), data };
@@ -116,18 +129,6 @@ impl StepContext {
 /// A [`Registry`] entry under the path of each node that the client currently keeps.
 #[derive(Clone)]
 pub(super) struct KeptPath;
-
-/// Which paths a late create can have used.
-#[derive(Clone)]
-pub(super) enum Naming {
-    /// Exactly the path in the request.
-    Fixed,
-    /// The path in the request, followed by any sequence number.
-    Sequential {
-        /// The path of the node that is being kept, which must stay.
-        except: Option<String>,
-    },
-}
 
 /// The node that one lost create would leave.
 #[derive(Clone)]
@@ -146,17 +147,22 @@ impl Removable for LateNode {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         match &self.naming {
             Naming::Fixed => self.remove_if_late(client, session, &self.path).await,
-            Naming::Sequential { except } => self.remove_sequential(client, session, except.as_deref()).await,
+            Naming::Sequential { kept_path } => self.remove_sequential(client, session, kept_path.as_deref()).await,
         }
     }
 }
 
 impl LateNode {
     /// Checks each node of the session that has this path and a sequence number.
-    async fn remove_sequential(&self, client: &Client, session: SessionId, except: Option<&str>) -> Result<(), Error> {
+    async fn remove_sequential(
+        &self,
+        client: &Client,
+        session: SessionId,
+        kept_path: Option<&str>,
+    ) -> Result<(), Error> {
         let parent = path::parent(&self.path).unwrap_or("/");
         let prefix = path::name(&self.path);
-        let mut skipped = Vec::from_iter(except.map(str::to_owned));
+        let mut skipped = Vec::from_iter(kept_path.map(str::to_owned));
         loop {
             // `find_own_ephemeral` passes in the part of each name that follows `prefix`.
             let needs_check = |number: &str| {

@@ -118,8 +118,8 @@ pub struct KeptNode {
 struct KeptSpec {
     /// The path, or the first part of it for a sequential node.
     path: String,
-    /// Whether the name begins with a unique id: see `KeptNode::protected`.
-    is_protected: bool,
+    /// Set by `KeptNode::protected`.
+    has_uuid_in_name: bool,
     /// A name with a unique id, which depends on the session. It replaces the provisional last
     /// segment of `path` when the first session begins.
     pending_name: Option<ProvisionalName>,
@@ -195,7 +195,7 @@ impl KeptNode {
         path::validate(path)?;
         let spec = KeptSpec {
             path: path.to_string(),
-            is_protected: false,
+            has_uuid_in_name: false,
             pending_name: None,
             mode: KeptMode::default(),
             acl: None,
@@ -231,7 +231,7 @@ impl KeptNode {
     /// Puts a UUID before the name. Use this for sequential nodes when one session creates several
     /// with the same name: the client can then tell them apart.
     pub fn protected(mut self) -> Self {
-        self.spec.is_protected = true;
+        self.spec.has_uuid_in_name = true;
         self
     }
 
@@ -298,7 +298,7 @@ impl KeptNode {
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
         // The UUID is derived from the session id, so the name is final only with a session.
-        if spec.is_protected {
+        if spec.has_uuid_in_name {
             let name = ProvisionalName::new(&client, path::name(&spec.path), |name, guid| {
                 format!("_c_{}-{name}", guid.dashed())
             });

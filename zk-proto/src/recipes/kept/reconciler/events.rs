@@ -5,7 +5,7 @@
 //!
 //! | phase | waits for |
 //! |---|---|
-//! | `NoSession` | nothing else |
+//! | `Idle` | nothing else |
 //! | `Stepping` | the replies to its requests |
 //! | `Watching` | a watch event, the time to renew a TTL, new data, or a retry request |
 //! | `Refused` (by the server) | the same, or the end of the delay |
@@ -53,11 +53,11 @@ impl Reconciler {
             (has_new_data || has_retry_request).then_some(Event::CallerRequest)
         });
         let phase = &mut self.phase;
-        let watcher = &mut self.watcher;
-        let ttl_timer = &mut self.ttl_timer;
+        let watcher = &mut self.node.watcher;
+        let ttl_timer = &mut self.node.ttl_timer;
         let phase_event = async {
             match phase {
-                Phase::NoSession => pending().await,
+                Phase::Idle => pending().await,
                 Phase::Stepping(step) => Event::StepDone(step.as_mut().await),
                 Phase::BackingOff(sleep) => {
                     elapsed(sleep).await;

@@ -9,8 +9,9 @@
 //! | the reply was lost, or the node has changed | chooses the next step from the node's `Stat` |
 //! | the session has ended | waits for a new one |
 //! | throttling | backs off |
-//! | a permanent error, such as an ephemeral parent | reports it, and stops trying |
-//! | any other error, such as an ACL or a quota | reports it, and backs off |
+//! | a *refusal*: an ACL, a quota or a read-only server | reports it, backs off, and keeps watching |
+//! | another permanent error, such as an ephemeral parent | reports it, and stops trying |
+//! | any other error | reports it, and backs off |
 
 use super::{KeptState, Phase, Reconciler, StepContext, StepKind};
 use crate::{
@@ -25,24 +26,21 @@ use crate::{
     },
 };
 
-/// Whether the check of the failed step has updated `last_stat`: the node's `Stat`, or `None` if
-/// it is missing.
+/// Whether the failed step has checked the node, and so updated `last_stat`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum LastStat {
+pub(super) enum StatFreshness {
     Fresh,
     Stale,
 }
 
 impl Reconciler {
-    pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
-        // `FindSequential` searches for the node of a sequential create whose reply was lost. If
-        // that search has failed, the node may or may not exist.
-        self.may_exist_at_unknown_path = step == StepKind::FindSequential;
+    pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
+        self.location.handle_failure(step);
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
             ErrorClass::SessionOver => {
                 self.publish(KeptState::Pending);
-                self.phase = Phase::NoSession;
+                self.phase = Phase::Idle;
             }
             ErrorClass::Throttled => {
                 // A deletion may have triggered this check, so stop reporting the node as present.
@@ -55,8 +53,8 @@ impl Reconciler {
         }
     }
 
-    fn handle_lost_reply(&mut self, step: StepKind, freshness: LastStat) {
-        if step == StepKind::Touch && freshness == LastStat::Stale {
+    fn handle_lost_reply(&mut self, step: StepKind, freshness: StatFreshness) {
+        if step == StepKind::Touch && freshness == StatFreshness::Stale {
             // A touch only renews the node's TTL, so it is safe to resend without a check.
             return self.start(StepContext::touch);
         }
@@ -64,7 +62,7 @@ impl Reconciler {
         self.act_or_recheck(freshness);
     }
 
-    fn handle_definite_error(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
+    fn handle_definite_error(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
         if self.is_due_to_changed_node(error, step) {
             return self.act_or_recheck(freshness);
         }
@@ -78,7 +76,10 @@ impl Reconciler {
             }
             // Unless the task accepts other clients' data, it would overwrite different data
             // anyway. So it can do without the read.
-            (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes() => self.overwrite_unreadable_node(),
+            (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes(self.handled_generation) => {
+                self.overwrite_unreadable_node();
+            }
+            // This arm comes first, because `is_permanent` includes ACL and quota errors.
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if is_permanent(error) => self.fail_and_stop(error),
             _ => self.fail_and_retry_later(error),
@@ -87,7 +88,7 @@ impl Reconciler {
 
     /// The ACL may allow writes but no reads, so this writes the data without comparing it.
     fn overwrite_unreadable_node(&mut self) {
-        let Some(stat) = self.last_stat else { return self.start_check() };
+        let Some(stat) = self.node.last_stat else { return self.start_check() };
         self.repair_or_back_off(|reconciler| reconciler.start_write(stat));
     }
 
@@ -95,7 +96,9 @@ impl Reconciler {
         match error.code() {
             // A sequential node has no path to check until its number is known. `TakeOver` replaces
             // another owner's node with a delete and a create.
-            Some(ErrorCode::NodeExists) => self.path.is_some() && matches!(step, StepKind::Create | StepKind::TakeOver),
+            Some(ErrorCode::NodeExists) => {
+                self.location.is_known() && matches!(step, StepKind::Create | StepKind::TakeOver)
+            }
             Some(ErrorCode::NoNode | ErrorCode::BadVersion) => {
                 matches!(step, StepKind::TakeOver | StepKind::Write | StepKind::Read)
             }
@@ -103,34 +106,32 @@ impl Reconciler {
         }
     }
 
-    /// Handles an error that is due to an ACL, a quota or a read-only server.
-    fn handle_refusal(&mut self, error: &Error, step: StepKind, freshness: LastStat) {
-        let node_exists = freshness == LastStat::Fresh && self.last_stat.is_some();
+    fn handle_refusal(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
+        let node_exists = freshness == StatFreshness::Fresh && self.node.last_stat.is_some();
         if step == StepKind::Create && node_exists {
             // The server checks permissions before existence, so it has refused a needless create.
             return self.act_on_last_stat();
         }
         self.publish_failure(error);
         let delay = self.backoff.wait(&self.client);
-        // Unlike `BackingOff`, this phase ends early on a watch event or new data.
         self.back_off(Phase::Refused(delay));
     }
 
-    fn act_or_recheck(&mut self, freshness: LastStat) {
+    fn act_or_recheck(&mut self, freshness: StatFreshness) {
         match freshness {
-            LastStat::Fresh => self.act_on_last_stat(),
-            LastStat::Stale => self.start_check(),
+            StatFreshness::Fresh => self.act_on_last_stat(),
+            StatFreshness::Stale => self.start_check(),
         }
     }
 
     /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
     pub(super) fn fail_on_foreign_node(&mut self) {
         self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
-        // Drop the watch, unless an earlier create got no reply (`Some`) and a server has stalled.
-        // That create may be applied after the other node is deleted, which the watch must report.
+        // Keep the watch only if a lost create may land late. That create can succeed once the
+        // other node is deleted, which the watch must report.
         match self.spec.lost_creates.oldest_tracker() {
-            Some(lost_create) => lost_create.clear_unless_may_be_late(&self.client, &mut self.watcher),
-            None => self.watcher = None,
+            Some(tracker) => tracker.clear_unless_may_be_late(&self.client, &mut self.node.watcher),
+            None => self.node.watcher = None,
         }
     }
 

@@ -1,20 +1,38 @@
-//! Starts the next request for a `KeptNode`, given the node's latest `Stat`. [`next_action`]
-//! compares that with what the caller wants, and this module carries out the result.
+//! Starts the next step for a `KeptNode`, given the node's latest `Stat` or data.
+//!
+//! If the node is not as the caller wants it, the step is a *repair*: it recreates, replaces or
+//! overwrites the node. Frequent repairs back off, so that two clients cannot fight over a node at
+//! full speed.
+//!
+//! Each new value from the caller gets the next *generation* number. `known_data` says which
+//! generation the node last had.
 
-use super::{KeptMode, KeptState, Phase, Reconciler, StepContext};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{KeptMode, KeptState, KnownData, Location, Phase, Reconciler, StepContext};
 use crate::{
-    recipes::kept::action::{Action, LocalView, next_action},
+    recipes::{
+        kept::{
+            OnChange,
+            action::{Action, LocalView, next_action},
+        },
+        support::retry::backoff::jittered,
+    },
     record::Stat,
 };
+
+/// Short delays are skipped, so that an occasional repair is immediate. Delays double from 100 ms,
+/// so the third repair in a row is the first to wait.
+const MAX_SKIPPED_DELAY: Duration = Duration::from_millis(200);
 
 impl Reconciler {
     /// Starts the next step. The node must have been checked, so a `last_stat` of `None` means
     /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
-        // The generation increases whenever the caller sets new data.
-        let generation = self.take_desired_data().generation;
-        let Some(stat) = self.last_stat else { return self.recreate() };
+        let generation = self.acknowledge_desired_data().generation;
         let view = LocalView {
             session,
             former_sessions: &self.former_sessions,
@@ -23,50 +41,49 @@ impl Reconciler {
             generation,
             known: self.known_data,
         };
-        match next_action(Some(&stat), &view) {
-            // Only for a missing node, which was handled above.
-            Action::Create => self.recreate(),
-            Action::UpToDate => {
-                // No repair is needed now, and a later one must back off again.
-                self.may_repair_at_once = false;
+        let last_stat = self.node.last_stat;
+        match (next_action(last_stat.as_ref(), &view), last_stat) {
+            (Action::Create, _) | (_, None) => self.recreate(),
+            (Action::UpToDate, Some(stat)) => {
+                // A past delay does not count for a later repair.
+                self.has_backed_off = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
             }
-            // The node may have data that this client has not seen.
-            Action::Read => {
-                self.publish_present(stat);
+            (Action::Read, Some(stat)) => {
+                self.publish_present_unconfirmed(stat);
                 self.start(StepContext::read);
             }
-            Action::Write => {
-                self.publish_present(stat);
+            (Action::Write, Some(stat)) => {
+                self.publish_present_unconfirmed(stat);
                 self.start_write(stat);
             }
             // In the remaining cases, the node has the wrong owner or mode.
-            Action::TakeOver => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
+            (Action::TakeOver, Some(stat)) => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
             // The parent was recreated, so its sequence numbers restarted, and another client got
-            // this node's number. Without a path, `start_create` gets a new number.
-            Action::Wait | Action::Refuse if self.spec.mode == KeptMode::EphemeralSequential => {
-                self.path = None;
+            // this node's number. Get a new one.
+            (Action::Wait | Action::Refuse, _) if self.spec.mode == KeptMode::EphemeralSequential => {
+                self.location = Location::NotCreated;
                 self.repair_or_back_off(Self::start_create);
             }
-            Action::Wait => {
+            (Action::Wait, Some(stat)) => {
                 self.publish(KeptState::Blocked { owner: stat.ephemeral_owner });
                 self.phase = Phase::Watching;
             }
-            Action::Refuse => self.fail_on_foreign_node(),
+            (Action::Refuse, _) => self.fail_on_foreign_node(),
         }
     }
 
     /// Renews (`touch`) a TTL node that has no renewal scheduled. For any other node, waits for the
     /// next change.
     fn renew_ttl_or_watch(&mut self) {
-        let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.ttl_timer.is_none();
+        let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.node.ttl_timer.is_none();
         if needs_renewal { self.start(StepContext::touch) } else { self.phase = Phase::Watching }
     }
 
     /// Replaces the node with one that this client creates.
     fn start_take_over(&mut self, current: Stat) {
-        let desired = self.take_desired_data();
+        let desired = self.acknowledge_desired_data();
         self.start(|context| context.take_over(current, desired));
     }
 
@@ -75,5 +92,58 @@ impl Reconciler {
         self.known_data = None;
         self.publish(KeptState::Pending);
         self.repair_or_back_off(Self::start_create);
+    }
+
+    /// Handles the result of a read. If another client has changed the data, [`OnChange`] decides
+    /// whether to overwrite it, or to accept it as the desired data.
+    pub(super) fn accept_or_overwrite(&mut self, data: Bytes, stat: Stat) {
+        let desired = self.acknowledge_desired_data();
+        self.node.last_stat = Some(stat);
+        let differs = data != desired.data;
+        if differs && !self.accepts_changes(desired.generation) {
+            self.publish_present_unconfirmed(stat);
+            return self.repair_or_back_off(|reconciler| reconciler.start_write(stat));
+        }
+        self.known_data = Some(KnownData { generation: desired.generation, mzxid: stat.mzxid });
+        if differs {
+            self.accept(data, desired.generation);
+        }
+        // Reports the node as up to date, or writes data that the caller has set meanwhile.
+        self.act_on_last_stat();
+    }
+
+    /// Returns whether to accept data that another client has written. The caller's latest data
+    /// must already have been written, or accepting would discard it.
+    pub(super) fn accepts_changes(&self, latest_generation: u64) -> bool {
+        self.spec.on_change == OnChange::Accept
+            && self.known_data.is_some_and(|known| known.generation == latest_generation)
+    }
+
+    /// Makes `data` the desired data, unless the caller has set new data since `generation`.
+    fn accept(&self, data: Bytes, generation: u64) {
+        self.status.update(|status| {
+            let is_accepted = status.generation == generation;
+            if is_accepted {
+                status.data = data;
+            }
+            // Whether to wake the readers of the status.
+            is_accepted
+        });
+    }
+
+    /// Runs `repair` now, or starts a delay if repairs are too frequent. After the delay, the task
+    /// checks the node again, and gets here with `has_backed_off` if it still needs a repair.
+    pub(super) fn repair_or_back_off(&mut self, repair: impl FnOnce(&mut Self)) {
+        if self.has_backed_off {
+            self.has_backed_off = false;
+            return repair(self);
+        }
+        // The delays start over after a quiet period.
+        let delay = self.backoff.next_delay(self.client.driver_time());
+        if delay <= MAX_SKIPPED_DELAY {
+            return repair(self);
+        }
+        let sleep = self.client.sleep(jittered(&self.client, delay));
+        self.back_off(Phase::BackingOff(sleep));
     }
 }

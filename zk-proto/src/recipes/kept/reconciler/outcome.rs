@@ -4,7 +4,7 @@
 //! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
 //! check. If they agree, the node still has the data that was written.
 
-use super::{Effect, KeptMode, KnownData, Outcome, Reconciler, StepKind, failures::LastStat};
+use super::{Effect, KeptMode, KnownData, Location, Outcome, Reconciler, StepKind, failures::StatFreshness};
 use crate::{Zxid, client::Error};
 
 /// A TTL node is renewed halfway to its expiry.
@@ -13,15 +13,15 @@ const RENEWALS_PER_TTL: u32 = 2;
 impl Reconciler {
     pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
         // A later removal uses this flag to decide whether there may be a node to delete.
-        self.is_seen_or_maybe_written |= effect.may_have_written();
-        let freshness = if matches!(check, Some(Ok(_))) { LastStat::Fresh } else { LastStat::Stale };
+        self.node.is_seen_or_maybe_written |= effect.may_have_written();
+        let freshness = if matches!(check, Some(Ok(_))) { StatFreshness::Fresh } else { StatFreshness::Stale };
         let mut check_error = None;
         // `check` is `None` if the step had no check. `stat` is `None` if the node is missing.
         match check {
             Some(Ok((stat, watcher))) => {
-                self.is_seen_or_maybe_written |= stat.is_some();
-                self.last_stat = stat;
-                self.watcher = Some(watcher);
+                self.node.is_seen_or_maybe_written |= stat.is_some();
+                self.node.last_stat = stat;
+                self.node.watcher = Some(watcher);
             }
             Some(Err(error)) => check_error = Some(error),
             None => {}
@@ -36,8 +36,7 @@ impl Reconciler {
             }
             // The next three steps have no check, and so no `check_error`.
             Effect::SequentialCreated { path, stat, generation } => {
-                self.path = Some(path.into());
-                self.may_exist_at_unknown_path = false;
+                self.location = Location::Known(path.into());
                 // `generation` identifies the data that was written. It is unknown if a search has
                 // found the node after a lost reply.
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
@@ -58,7 +57,7 @@ impl Reconciler {
     fn continue_after_check(&mut self, check_error: Option<Error>) {
         match check_error {
             None => self.act_on_last_stat(),
-            Some(error) => self.handle_failure(&error, StepKind::Check, LastStat::Stale),
+            Some(error) => self.handle_failure(&error, StepKind::Check, StatFreshness::Stale),
         }
     }
 
@@ -66,13 +65,13 @@ impl Reconciler {
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
         // Servers before 3.9 do not return the `Stat` of a node that a multi creates. Use
         // the check's `mzxid` instead, if version 0 shows that nothing was written since.
-        let checked_mzxid = self.last_stat.filter(|stat| stat.version == 0).map(|stat| stat.mzxid);
+        let checked_mzxid = self.node.last_stat.filter(|stat| stat.version == 0).map(|stat| stat.mzxid);
         self.known_data = mzxid.or(checked_mzxid).map(|mzxid| KnownData { generation, mzxid });
     }
 
     fn schedule_ttl_renewal(&mut self) {
         if let KeptMode::Ttl(ttl) = self.spec.mode {
-            self.ttl_timer = Some(self.client.sleep(ttl / RENEWALS_PER_TTL));
+            self.node.ttl_timer = Some(self.client.sleep(ttl / RENEWALS_PER_TTL));
         }
     }
 }

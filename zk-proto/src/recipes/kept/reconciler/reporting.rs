@@ -20,11 +20,10 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {
-    /// Publishes `state`. `None` means that it makes no claim about the node's data.
-    /// `status.publish` returns whether the state changed, and only then does `update` wake the
-    /// handle's waiters.
+    /// Publishes `state`, and wakes the handle's waiters if it has changed.
     pub(super) fn publish(&self, state: KeptState) {
-        self.status.update(|status| status.publish(state, None));
+        let confirmed_generation = None;
+        self.status.update(|status| status.publish(state, confirmed_generation));
     }
 
     pub(super) fn publish_failure(&self, error: &Error) {
@@ -40,7 +39,7 @@ impl Reconciler {
     }
 
     /// Reports that the node exists, although its data may differ from the caller's.
-    pub(super) fn publish_present(&self, stat: Stat) {
+    pub(super) fn publish_present_unconfirmed(&self, stat: Stat) {
         if let Some(state) = self.present_state(stat) {
             self.publish(state);
         }
@@ -62,7 +61,7 @@ impl Reconciler {
 
     /// Returns `None` while the number of a sequential node is unknown.
     fn present_state(&self, stat: Stat) -> Option<KeptState> {
-        let path = self.path.clone()?;
+        let path = self.location.path()?.clone();
         // `SharedStatus::publish` computes `is_current`.
         Some(KeptState::Present(Presence { path, created: stat.czxid, is_current: false }))
     }
@@ -90,6 +89,7 @@ impl Reconciler {
     pub(super) fn report_blocked(&mut self) {
         self.blocked_timer = None;
         if let KeptState::Blocked { owner } = self.status.get().state {
+            // Unlike `update`, `with` wakes no waiter. The state stays the same.
             self.status.with(|status| status.logged_error = Some(BLOCKED));
             Report::KeptNodeBlocked(owner).emit(&self.client, &self.spec.path);
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{KeptState, Phase, Reconciler};
+use super::{KeptState, Location, NodeInSession, Phase, Reconciler};
 use crate::{SessionId, Zxid, session::State};
 
 /// How many earlier sessions the task remembers, to recognize a node that one of them still owns.
@@ -27,7 +27,7 @@ impl Reconciler {
             State::PresumedLost => self.publish(KeptState::Pending),
             State::Connecting | State::Ended(_) => {
                 self.publish(KeptState::Pending);
-                self.phase = Phase::NoSession;
+                self.phase = Phase::Idle;
             }
             State::Suspended { .. } => {}
         }
@@ -37,8 +37,9 @@ impl Reconciler {
         self.finalize_name(session);
         self.switch_session(session);
         self.forget_node_state();
+        // Delays of the previous session do not count.
         self.backoff.reset();
-        self.may_repair_at_once = false;
+        self.has_backed_off = false;
         self.publish(KeptState::Pending);
         // An ephemeral node ends with its session. A persistent one outlives it, so if the task has
         // already seen its data (`known_data`), it probably still exists.
@@ -51,10 +52,8 @@ impl Reconciler {
     fn finalize_name(&mut self, session: SessionId) {
         let Some(name) = Arc::make_mut(&mut self.spec).pending_name.take() else { return };
         Arc::make_mut(&mut self.spec).rename(name.finalize(&self.client, Some(session)));
-        // `spec.path` is the requested path, and `self.path` the actual one. For a sequential node,
-        // the latter stays `None` until the server has assigned the number.
-        if self.path.is_some() {
-            self.path = Some(self.spec.path.as_str().into());
+        if let Location::Known(path) = &mut self.location {
+            *path = self.spec.path.as_str().into();
         }
     }
 
@@ -74,10 +73,10 @@ impl Reconciler {
             // servers have lost their data, they reuse zxids, and an equal one proves nothing.
             known.mzxid = IMPOSSIBLE_MZXID;
         }
-        self.may_exist_at_unknown_path = false;
-        self.is_seen_or_maybe_written = false;
-        self.last_stat = None;
-        self.watcher = None;
-        self.ttl_timer = None;
+        // A sequential node is ephemeral, so one that is in doubt ends with its session.
+        if self.location == Location::InDoubt {
+            self.location = Location::NotCreated;
+        }
+        self.node = NodeInSession::default();
     }
 }

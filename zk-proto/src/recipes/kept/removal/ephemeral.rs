@@ -23,8 +23,8 @@ pub(super) struct NodeToRemove {
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
-    /// Knows how long a stalled server may still apply a delete that got no reply. Such a delete
-    /// would remove the next node at this path.
+    /// A delete can land late too, and would then remove the next node at this path. So
+    /// `delete_if_owned` waits for this tracker before it resends a delete.
     tracker: LateWriteTracker,
 }
 
@@ -55,14 +55,13 @@ impl Removable for NodeToRemove {
         if let Some((path, _)) = self.context.find_sequential().await? {
             self.context.delete(&path, Version::Any).await?;
         }
-        // `except` would protect the node that is still in use, but there is none now.
-        self.context.sweep_late_creates(Naming::Sequential { except: None });
+        self.context.sweep_late_creates(Naming::Sequential { kept_path: None });
         Ok(())
     }
 }
 
-/// The servers may later be restored from a backup that contains the node. So the client records
-/// the path and the range of possible `czxid`s, to recognize the node and delete it again.
+/// A restored backup may bring the node back. So the client records that it once created the node,
+/// to recognize it and delete it again. A node whose full path is unknown is not recorded.
 impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;

@@ -59,44 +59,13 @@ impl StepContext {
         cleanup::remove(&client, session, NodeToRemove::new(self, known_path)).await
     }
 
-    async fn remove_persistent(&self) -> Result<(), Error> {
-        let client = &self.client;
-        let lost_creates = &self.spec.lost_creates;
-        // A tracker covers all writes since it began. It must cover any lost creates, and the
-        // deletes below, which can be lost too.
-        let tracker = lost_creates.oldest_tracker().unwrap_or_else(|| LateWriteTracker::begin(client));
-        let remove = || async {
-            let context = Self { session: wait_for_session(client).await?, ..self.clone() };
-            context.delete_if_owned(tracker).await
-        };
-        retry_in_any_session(client, remove).await?;
-
-        let has_lost_create = lost_creates.oldest_tracker().is_some();
-        if !has_lost_create {
-            return Ok(());
-        }
-        // If `delete_if_owned` found no node, it has not waited, and the create may still arrive.
-        let has_waited = tracker.wait_out_stall(client).await;
-        if !has_waited {
-            // No late write is expected any more, so the removal above was final.
-            return Ok(());
-        }
-        // The path was free during the wait, so a node there may now be another client's. Delete it
-        // only if it has the data of a lost create.
-        let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
-        if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
-            retry_in_any_session(client, remove).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the node after waiting for late writes. [`ephemeral`] uses this too. The caller has
-    /// to retry after a connection error.
+    /// Deletes the node if it has the expected owner. Does not retry after a connection error.
+    ///
+    /// If the node exists, this first waits for late writes, and spares a node that replaces it
+    /// during the wait. If there is no node, it returns without waiting.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
-        // The `sync` makes this read show all earlier writes, except those that a stalled server
-        // delivers late. `wait_to_delete` waits for those, and then calls `find` again. It returns
-        // `None` if the node is gone, has another owner, or was replaced during the wait.
+        // The `sync` makes this read show all earlier writes, except late ones.
         let find = || async {
             let stat = exists_after_sync_once(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
@@ -113,6 +82,37 @@ impl StepContext {
                 deleted => return deleted,
             }
         }
+    }
+
+    /// Deletes the node. If a lost create may still land, waits for it, and deletes its node too.
+    async fn remove_persistent(&self) -> Result<(), Error> {
+        let client = &self.client;
+        let lost_creates = &self.spec.lost_creates;
+        let oldest_lost_create = lost_creates.oldest_tracker();
+        // A tracker covers all writes since it began. It must cover any lost creates, and the
+        // deletes below, which can be lost too.
+        let tracker = oldest_lost_create.unwrap_or_else(|| LateWriteTracker::begin(client));
+        let remove = || async {
+            let context = Self { session: wait_for_session(client).await?, ..self.clone() };
+            context.delete_if_owned(tracker).await
+        };
+        retry_in_any_session(client, remove).await?;
+
+        if oldest_lost_create.is_none() {
+            return Ok(());
+        }
+        let has_waited = tracker.wait_out_stall(client).await;
+        if !has_waited {
+            // There was no stall, or it is over. No create will follow the delete.
+            return Ok(());
+        }
+        // The path was free during the wait, so a node there may now be another client's. Delete it
+        // only if it has the data of a lost create.
+        let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
+        if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
+            retry_in_any_session(client, remove).await?;
+        }
+        Ok(())
     }
 
     async fn delete(&self, path: &str, version: Version) -> Result<(), Error> {
