@@ -154,7 +154,7 @@ impl ChildrenCache {
     ///
     /// Fails if the client has ended, because the view can no longer change.
     pub async fn changed(&self, known: &ChildrenView) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.shared.changed(&known.view, &self.0.client).await?))
+        Ok(self.view(self.0.shared.wait_for_newer(&known.view, &self.0.client).await?))
     }
 
     /// Waits until no child has been created or deleted for the duration `quiet`, and returns the
@@ -199,7 +199,7 @@ impl ChildrenCache {
     /// Returns the names of all children that may differ between two views of this cache. Returns
     /// `None` when there were too many changes to remember.
     pub(crate) fn changes(&self, from: &ChildrenView, to: &ChildrenView) -> Option<Vec<Arc<str>>> {
-        let paths = self.0.shared.changes(&from.view, &to.view)?;
+        let paths = self.0.shared.changed_paths_between(&from.view, &to.view)?;
         Some(paths.iter().map(|path| path::name(path).into()).collect())
     }
 

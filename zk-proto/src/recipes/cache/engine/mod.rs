@@ -22,13 +22,12 @@
 //! # Resyncs and staleness
 //!
 //! A *resync* checks every node against the server. After a disconnect, for example, the cache
-//! reports itself as stale until a resync has finished. The engine arranges that with two methods:
+//! reports itself as stale until a resync has finished. The engine calls two methods for that:
 //!
-//! `mark_view_stale` tells callers that their view of the nodes may be out of date. The mark is
-//! cleared once the mirror has the replies that it needs. This is enough after a throttled read.
-//!
-//! `require_resync` keeps the mark until a new resync has started and finished. This is necessary
-//! whenever events may have been missed.
+//! * [`CacheState::mark_view_stale`] tells callers that their view may be out of date, until the
+//!   mirror has the replies that it needs. This is enough after a throttled read.
+//! * `Mirror::require_resync` keeps that mark until a new resync has started and finished. This is
+//!   necessary whenever events may have been missed.
 //!
 //! The engine uses either one recursive watch, or one-shot watches on each node. A resync starts
 //! only once the recursive watch is set, or it could miss changes. With one-shot watches, it starts
@@ -125,7 +124,6 @@ pub(super) async fn run(client: Background, shared: Publisher<CacheState>, retry
     }
 }
 
-/// The state of the background task.
 struct Engine {
     client: Background,
     root: Arc<str>,
@@ -143,8 +141,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Whether the session should also resend reads that set a watch; [`reads`] explains why. Set
-    /// when a read is lost, and cleared when the mirror has caught up.
+    /// Whether the session resends a watched read that is lost. Only then can it detect one that
+    /// keeps causing disconnects. Set when a read is lost, until the mirror has caught up.
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
@@ -187,7 +185,6 @@ struct RemovalTimer {
 }
 
 impl Engine {
-    /// Applies one input to the mirror, the watches and the timers.
     fn handle_input(&mut self, input: Input) {
         match input {
             Input::SessionState(State::Connected { session, .. }) => self.handle_connected(session),
@@ -228,7 +225,7 @@ impl Engine {
             // One timer serves both a failed `addWatch` and refused reads. Each call does nothing
             // if it has nothing to retry.
             Input::BackoffOver => {
-                self.add_recursive_watch();
+                self.add_recursive_watch_if_missing();
                 self.shared.change(|state| state.mirror.retry_refused());
             }
             // Retries only the reads that failed with `NoAuth`.
@@ -257,9 +254,8 @@ impl Engine {
         self.connection_number += 1;
         match &mut self.watch {
             // The resync starts once the watch is set. If the watch still exists, the session
-            // restores it and reports the event `Resync`. If not, `add_recursive_watch` leads to
-            // `Input::WatchAdded`.
-            Watch::Recursive { .. } => self.add_recursive_watch(),
+            // restores it and reports the event `Resync`. If not, `Input::WatchAdded` follows.
+            Watch::Recursive { .. } => self.add_recursive_watch_if_missing(),
             Watch::PerNode(watches) => {
                 // One-shot watches end with their session.
                 if is_new_session {
@@ -288,11 +284,8 @@ impl Engine {
         self.shared.change(|state| state.mirror.start_resync(max_reread_bytes));
     }
 
-    /// Starts, restarts or stops the timer that limits how long the mirror delays a removal.
-    ///
     /// The timer does not run while the client is disconnected. New nodes cannot be read then, so
-    /// forcing the removal would leave the view without both the old and the new node for the whole
-    /// outage.
+    /// a forced removal would leave the view with neither node for the whole outage.
     fn update_removal_timer(&mut self) {
         let delayed_batch = self.shared.with(|state| state.mirror.delayed_removal_batch());
         let timed_batch = self.removal_timer.as_ref().map(|timer| timer.batch_id);

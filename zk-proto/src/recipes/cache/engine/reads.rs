@@ -55,7 +55,6 @@ impl Engine {
     /// Sends the mirror's queued reads, up to the cache's share of the session's limit on requests
     /// in flight.
     pub(super) fn send_reads(&mut self) {
-        // `throttle_pause` is the back-off after the server has throttled a read.
         if !self.is_connected || self.throttle_pause.is_some() {
             return;
         }

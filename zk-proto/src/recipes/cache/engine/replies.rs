@@ -50,8 +50,7 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // A lost read sets this flag, so that the session can detect a read that keeps causing
-            // disconnects. All reads are now answered, so turn that detection off.
+            // Resending lets the session count how often a read is lost. No lost read is left.
             self.resend_watched_reads = false;
         }
         self.schedule_retries(&summary);
@@ -66,7 +65,7 @@ impl Engine {
                 Answer::Refused(Error::Server(ErrorCode::NoAuth)) => {
                     let path: &str = &reply.pending.path;
                     if *path == *self.root {
-                        // Callers of the cache's `synced` may be waiting for this read.
+                        // Callers of `synced` that wait for this retry now return the error.
                         self.retry_trigger.report_failed_read();
                     }
                     self.listen_for_early_retry();
@@ -76,7 +75,8 @@ impl Engine {
         }
     }
 
-    /// Arranges to end the back-off if the program calls the cache's `synced`, or adds credentials.
+    /// Sets `early_retry`, which retries denied reads without waiting for the back-off. It
+    /// completes when the program calls the cache's `synced`, or adds credentials.
     fn listen_for_early_retry(&mut self) {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();

@@ -44,9 +44,8 @@ pub(super) enum FallbackReason {
 }
 
 impl Engine {
-    /// Sends `addWatch` for the recursive watch. Does nothing if that watch is already set or
-    /// requested, or if the engine uses one-shot watches.
-    pub(super) fn add_recursive_watch(&mut self) {
+    /// Sends `addWatch`, unless the watch is set or requested, or the engine uses one-shot watches.
+    pub(super) fn add_recursive_watch_if_missing(&mut self) {
         if let Watch::Recursive { watcher: None, add_watch_reply: add_watch_reply @ None } = &mut self.watch {
             *add_watch_reply = Some(self.client.add_watch(&self.root, AddWatchMode::PersistentRecursive).send());
         }
@@ -61,7 +60,9 @@ impl Engine {
             _ => match ErrorClass::of(&error) {
                 // The connection or the session was lost. Retry at once if the client is connected
                 // again. If not, `handle_connected` will set the watch.
-                ErrorClass::InDoubt | ErrorClass::SessionOver if self.is_connected => self.add_recursive_watch(),
+                ErrorClass::InDoubt | ErrorClass::SessionOver if self.is_connected => {
+                    self.add_recursive_watch_if_missing();
+                }
                 ErrorClass::InDoubt | ErrorClass::SessionOver => {}
                 ErrorClass::Throttled | ErrorClass::Definite => {
                     self.shared.change(|state| state.mark_view_stale());
@@ -90,7 +91,7 @@ impl Engine {
             state.mirror.set_watch_mode(WatchMode::Recursive);
             state.mirror.require_resync();
         });
-        self.add_recursive_watch();
+        self.add_recursive_watch_if_missing();
     }
 
     /// Queues the mirror's reads for the events of the recursive watch.

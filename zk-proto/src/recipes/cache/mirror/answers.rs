@@ -1,14 +1,25 @@
 //! Applies the answer to a read to the [`Mirror`], a cache's in-memory copy of a tree.
 //!
 //! Suppose that the cache has read `/a`. If the answer has data, the mirror stores it, and may list
-//! the children next. After `NoNode`, it removes `/a`. After `NoAuth`, it records the error. If the
-//! read was lost or throttled, it queues the read again.
+//! the children next. After `NoNode`, it removes `/a`. After `NoAuth`, it records the error.
 //!
 //! Answers arrive in request order, so each one replaces what is stored. That holds even if it
 //! shows an older state, because the servers may have been restored from a backup.
 //!
-//! If the cache may have missed events, it rereads the tree in a *resync*. These reads *block* the
-//! resync: the cache is stale until all of them are answered.
+//! Two things can wait for a read:
+//!
+//! * A *resync* rereads the tree after missed events. Its reads *block* it: the cache is stale
+//!   until all of them are answered.
+//! * If `/new` replaces `/old`, callers must not see a cache with neither. So the removal of `/old`
+//!   is [delayed](super::removals) until the *additions*, reads that may add a node, are answered.
+//!
+//! A read is queued, then in flight, and then answered in one of three ways:
+//!
+//! | the answer is | applied | then the read is |
+//! |---|---|---|
+//! | inconclusive, as when the read was lost | no | queued again |
+//! | outdated: an event or a resync came while the read was in flight | yes, as the newest known state | queued again |
+//! | current | yes | done |
 
 use std::sync::Arc;
 
@@ -20,10 +31,6 @@ use super::{
 use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
-    /// Applies the answer to the read `pending`, and then forgets the read or queues it again.
-    ///
-    /// If the node may have changed while the read was in flight, the read is outdated. Its answer
-    /// is still the newest known state, so it is applied before the read is resent.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
@@ -40,7 +47,7 @@ impl Mirror {
         if sent.is_outdated {
             self.pending_reads.requeue(&pending);
         } else {
-            // The read stays if `apply_answer` has queued it again, or if it blocks the resync.
+            // The read is not done if `apply_answer` has queued it again.
             self.pending_reads.remove_if_done(&pending);
         }
     }
@@ -57,13 +64,12 @@ impl Mirror {
         self.pending_reads.requeue(pending);
     }
 
-    /// Applies the [delayed removals](super::removals) whose wait is over.
-    ///
-    /// If `/new` replaces `/old`, callers must not see a cache with neither. So the removal of
-    /// `/old` waits for the *additions*, the pending reads that may add a node.
+    /// Applies the delayed removals whose wait is over.
     fn update_removals(&mut self) {
         // A resync must not end while the cache still shows nodes that it knows are deleted.
-        if !self.pending_reads.has_all_resync_replies() {
+        // Outside a resync, a delayed removal is normal, and leaves the cache up to date.
+        let is_resyncing = !self.pending_reads.has_all_resync_replies();
+        if is_resyncing {
             self.removals.block_resync_until_applied();
         }
         self.advance_removals();
@@ -74,7 +80,7 @@ impl Mirror {
     fn finish_addition(&mut self, pending: &PendingRead, sent: &SentRead) {
         self.pending_reads.end_addition(pending);
         if sent.is_outdated && self.may_add_node(&pending.path, pending.read_kind) {
-            self.pending_reads.begin_addition(pending);
+            self.pending_reads.restore_addition(pending);
         }
     }
 
@@ -83,8 +89,8 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // No request was sent: a deletion event is queued like a read, to keep it behind
-            // earlier answers. If another event has arrived since, the node may exist again.
+            // This answer comes from a deletion event, not from a request. If another event has
+            // arrived since, the node may exist again, so ask the server before removing it.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
             // The cache expected no change, so it read only the `Stat`. If that differs, the resent
             // read fetches the data.
@@ -103,8 +109,8 @@ impl Mirror {
                 let changes_before = self.changed.len();
                 self.apply_node(path, node, sent);
                 let has_visible_change = self.changed.len() > changes_before;
-                // New nodes are hidden from callers while a removal waits. This node's data may
-                // refer to one of them, so show them now.
+                // New nodes are hidden while a removal is delayed. But this node may point to one,
+                // as when `/current` is set to "v2" after `/v2` was created. So show them now.
                 if has_visible_change {
                     self.show_new_nodes();
                 }
@@ -135,7 +141,6 @@ impl Mirror {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }
         if before != Some(error) {
-            // The cache compares this counter to notice that its errors have changed.
             self.errors_version += 1;
         }
     }

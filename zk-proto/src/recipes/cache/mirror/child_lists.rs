@@ -9,35 +9,35 @@ use bytes::Bytes;
 
 use super::{
     Mirror,
-    nodes::{CachedNode, DescendantRange, StoredNode},
+    nodes::{CachedNode, StoredNode, child_prefix},
     pending_reads::SentRead,
     reads::ReadKind,
 };
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of `path`, the reply to the read `sent`. `stat` is the parent's. It
-    /// is `None` if the cache has asked only for the names, which allows batching in a `multiRead`.
+    /// Applies the child list of the node at `path`. `stat` is that node's, or `None` if the read
+    /// `sent` has asked only for the names.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a resync (a reread of the tree) has followed the request, another list
         // will follow. This one is still useful if it has a `stat`, whose `czxid` shows whether
         // `path` was recreated.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let is_parent_new = match (self.nodes.get(path), stat) {
+        let is_node_new = match (self.nodes.get(path), stat) {
             (None, _) => true,
             (Some(stored), Some(stat)) => stored.node.stat.czxid != stat.czxid,
-            // Recreating the parent would have caused an event, and so outdated the list.
+            // Recreating the node would have caused an event, and so outdated the list.
             (Some(_), None) if is_list_current => false,
-            // The parent may have been recreated, so wait for the next list.
+            // The node may have been recreated, so wait for the next list.
             (Some(_), None) => return,
         };
-        if is_parent_new {
+        if is_node_new {
             // A parent must be stored before its children.
             match stat {
                 // A `ChildrenCache` hides its root, and so can store it without reading its data.
                 Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
                 _ => {
-                    // Discard the list. The children are listed again once the parent is read.
+                    // Discard the list. The children are listed again once the node is read.
                     self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
                     return;
                 }
@@ -46,7 +46,7 @@ impl Mirror {
         if is_list_current {
             self.mark_listed(path, stat);
         }
-        self.reconcile_children(path, names, is_parent_new, sent);
+        self.reconcile_children(path, names, is_node_new, sent);
     }
 
     /// Stores a root whose data is never read. Keeps the children of an earlier root, for
@@ -68,19 +68,19 @@ impl Mirror {
 
     /// Queues reads of the new children. Deleted children wait in `removals` for those reads: if
     /// `/service/new` has replaced `/service/old`, callers always see at least one of them.
-    fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
+    fn reconcile_children(&mut self, path: &str, names: &Children, is_node_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
         let sorted_stored: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
-        // One buffer holds the path of each child in turn. It starts as `path` with a trailing `/`.
-        let mut child = DescendantRange::of(path).from;
+        // One buffer holds the path of each child in turn.
+        let mut child = child_prefix(path);
         let prefix_len = child.len();
         for name in &names {
             child.truncate(prefix_len);
             child.push_str(name);
             let is_new = sorted_stored.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
             // A listed child was recreated if its parent was, or if it was seen deleted earlier.
-            let needs_read = is_new || is_parent_new || self.removals.contains(&child);
+            let needs_read = is_new || is_node_new || self.removals.contains(&child);
             // The parent is in the cache's scope, so only the child has to be tested.
             if needs_read && self.scope.includes_given_parent(&child) {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);

@@ -6,6 +6,9 @@
 //!
 //! Events can be missed, as during a disconnect. The cache then starts a *resync*, a reread of the
 //! tree, and checks each child list once more.
+//!
+//! If `/new` replaces `/old`, callers should see both changes at once. So the removal of `/old` is
+//! [delayed](super::removals), and `/new` stays hidden meanwhile.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -26,8 +29,7 @@ impl Mirror {
             // list triggers another read of this node.
             return;
         }
-        // The cache delays removals while it reads new nodes. This node exists, so cancel any
-        // delayed removal of its path.
+        // The node exists, so a delayed removal is obsolete.
         self.removals.cancel(path);
 
         // Another `czxid` means that the node was recreated, so remove the old subtree first.
@@ -43,15 +45,10 @@ impl Mirror {
         let is_new = matches!(entry, Entry::Vacant(_));
         let stored = match entry {
             Entry::Vacant(place) => {
-                // A node that is filtered out is still stored, as the parent of its children.
-                let mut is_visible = self.scope.shows(path);
-                // If `/new` replaces `/old`, callers should see both changes at once. So a new node
-                // stays hidden while a removal is delayed. A recreated node is exempt, because
-                // hiding it would make a visible path disappear.
-                if is_visible && !replaces_visible_node {
-                    let waits_for_removals = self.removals.hide_if_waiting(path);
-                    is_visible = !waits_for_removals;
-                }
+                // A node that the scope hides is still stored, as the parent of its children. A
+                // recreated node is shown at once, or its path would disappear.
+                let is_visible =
+                    self.scope.shows(path) && (replaces_visible_node || !self.removals.hide_if_waiting(path));
                 if is_visible {
                     self.changed.push(path.clone());
                 }
@@ -72,22 +69,23 @@ impl Mirror {
             // A newer resync reads this node again, and lists its children then.
             return;
         }
-        match ChildList::of(stored, &stat, self.watch_mode, resync_id) {
-            ChildList::HasRecursiveWatch => {}
-            // Fast path: a new node has no stored children for `apply_child_list` to remove.
-            ChildList::Empty if is_new => {
-                // If the node may have changed since `sent`, it is reread, and that reply decides.
-                if !sent.is_outdated {
-                    stored.list.mark_applied(Some(&stat), resync_id);
-                }
+        let list = ChildList::of(stored, &stat, self.watch_mode, resync_id);
+        if is_new && list == ChildList::Empty {
+            // Fast path: there is no child to read or remove. If the node may have changed since
+            // `sent`, it is reread, and that reply decides.
+            if !sent.is_outdated {
+                stored.list.mark_applied(Some(&stat), resync_id);
             }
-            // The depth limit or the `descend` filter excludes the children.
-            _ if !self.scope.includes_children_of(path) => {}
-            ChildList::HasOneShotWatch => {}
+            return;
+        }
+        if list == ChildList::HasRecursiveWatch || !self.scope.includes_children_of(path) {
+            return;
+        }
+        match list {
+            ChildList::HasRecursiveWatch | ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
             ChildList::NeedsRead => {
-                // The list may arrive without a `Stat`, so keep this one's child counters.
-                stored.list.mark_outdated(&stat);
+                stored.list.expect_listing(&stat);
                 self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
             }
         }
@@ -95,6 +93,7 @@ impl Mirror {
 }
 
 /// What the mirror knows of the children of a node whose data it has just read.
+#[derive(PartialEq, Eq)]
 enum ChildList {
     /// They were listed in this resync, and the recursive watch reports each change.
     HasRecursiveWatch,

@@ -97,17 +97,17 @@ impl ChildListState {
         self.counters.num_children
     }
 
-    /// Marks the child list as outdated, and expects a new one that matches `stat`.
-    pub(super) fn mark_outdated(&mut self, stat: &Stat) {
+    /// Notes that a new list is needed. It may arrive without a `Stat`, so this keeps the counters.
+    pub(super) fn expect_listing(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
         self.is_applied = false;
     }
 
-    /// As `mark_outdated`, but also forgets the list's watch and last check. Used when the node may
-    /// have children that no event has reported.
+    /// As `expect_listing`, but also forgets the list's watch and last check. Used when the node
+    /// may have children that no event has reported.
     pub(super) fn reset(&mut self, stat: &Stat) {
         *self = Self::default();
-        self.mark_outdated(stat);
+        self.expect_listing(stat);
     }
 
     /// Notes that the list was applied. `stat` is that of the node at that time, if it came with
@@ -224,8 +224,13 @@ impl DescendantRange {
     pub(crate) fn of(path: &str) -> Self {
         let prefix = if path == "/" { "" } else { path };
         // `0` is the character that follows `/` in ASCII.
-        Self { from: format!("{prefix}/"), to: format!("{prefix}0") }
+        Self { from: child_prefix(path), to: format!("{prefix}0") }
     }
+}
+
+/// Returns `path` with one trailing `/`.
+pub(super) fn child_prefix(path: &str) -> String {
+    format!("{}/", if path == "/" { "" } else { path })
 }
 
 #[cfg(test)]

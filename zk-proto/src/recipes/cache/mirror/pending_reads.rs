@@ -10,6 +10,13 @@
 //! The removal of a node can wait too. If `/new` replaces `/old`, callers must not see a cache with
 //! neither. A read that may add a node, such as that of `/new`, is an *addition*. `/old` stays
 //! until the additions that are already pending are answered.
+//!
+//! The life of a read:
+//!
+//! 1. A `queue_*` method queues it, and `take_next` puts it in flight.
+//! 2. When the reply arrives, `take_sent` ends the flight. A lost read skips to `requeue`.
+//! 3. `end_addition` and `stop_blocking_resync` release what has waited for the read.
+//! 4. An outdated read returns to the queue with `requeue`. Any other ends with `remove_if_done`.
 
 use std::{fmt, sync::Arc};
 
@@ -94,7 +101,8 @@ impl PendingReads {
         self.resync_blockers = self.table.len();
     }
 
-    /// Queues a read because the node has changed. `may_add_node` makes it an addition.
+    /// Queues a read because the node has changed. If that read is in flight, `schedule` marks it
+    /// as outdated instead. `may_add_node` makes the read an addition.
     pub(super) fn queue_for_change(
         &mut self,
         path: Arc<str>,
@@ -159,19 +167,6 @@ impl PendingReads {
         }
     }
 
-    /// Counts an answered read as an addition again, because its resend may still add a node.
-    pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
-        if let Some(entry) = self.table.at(pending.index) {
-            self.additions.insert(&mut entry.addition);
-        }
-    }
-
-    pub(super) fn end_addition(&mut self, pending: &PendingRead) {
-        if let Some(entry) = self.table.at(pending.index) {
-            self.additions.remove(&mut entry.addition);
-        }
-    }
-
     pub(super) fn contains(&self, path: &str, read_kind: ReadKind) -> bool {
         self.table.get(path, read_kind).is_some()
     }
@@ -205,6 +200,19 @@ impl PendingReads {
         Some(SentRead { resync_id, is_outdated, blocks_resync, blocks_removal })
     }
 
+    pub(super) fn end_addition(&mut self, pending: &PendingRead) {
+        if let Some(entry) = self.table.at(pending.index) {
+            self.additions.remove(&mut entry.addition);
+        }
+    }
+
+    /// Counts a read again after `end_addition`, because its resend may still add a node.
+    pub(super) fn restore_addition(&mut self, pending: &PendingRead) {
+        if let Some(entry) = self.table.at(pending.index) {
+            self.additions.insert(&mut entry.addition);
+        }
+    }
+
     pub(super) fn stop_blocking_resync(&mut self, pending: &PendingRead) {
         let Some(entry) = self.table.at(pending.index) else { return };
         if entry.blocks_resync {
@@ -224,17 +232,16 @@ impl PendingReads {
         }
     }
 
-    /// Returns whether the resync has yet to read `path` or its parent.
+    /// Returns whether the resync has yet to read `path` or its parent. If so, the follow-ups of a
+    /// read of `path` block the resync, even if an event has caused that read.
     ///
-    /// Reads caused by watch events do not block the resync, or steady changes would keep it from
-    /// ending. But if such a read overtakes the resync, the resync skips nodes:
+    /// Normally an event's reads do not block it, or steady changes would keep it from ending. But
+    /// here the resync will skip nodes, which only those follow-ups read:
     ///
     /// * An event makes the cache list `/a`. When the resync reads `/a` later, it finds the list up
     ///   to date, and skips it.
     /// * An event makes the cache store `/a/b`. When the resync lists `/a` later, it already knows
     ///   `/a/b`, and reads nothing below it.
-    ///
-    /// Only the follow-ups of the event's read cover those nodes, so they must block the resync.
     fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }

@@ -140,16 +140,16 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 /// Returns a mirror whose resync lacks only the answer for `/r`. That read is queued.
 fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
-    // A resync normally reads the root first. But a node has only one data read at a time, so a
-    // read that is already in flight holds the root back while the descendants are queued.
+    // A resync normally reads the root first. A read of the root that is in flight prevents that.
     mirror.queue_read("/r", ReadKind::Node);
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
-    // The tree is deleted, and only `/r` is recreated. So its descendants are `Absent` below.
+    // Queue: `/r/a`, `/r/a/b`. The next two events leave it as it is. They only explain why these
+    // nodes are `Absent` below: the tree is deleted, and `/r` alone is recreated.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
-    // Losing the root's read puts it at the end of the queue.
     mirror.handle_answer(in_flight, Answer::Lost);
+    // Queue: `/r/a`, `/r/a/b`, `/r`.
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
@@ -184,8 +184,10 @@ fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     let mut mirror = loaded(WatchMode::PerNode);
     mirror.start_resync(MAX_REREAD_BYTES);
     mirror.child_watch_fired("/r");
-    // Throttling sends the root's data read to the end of the queue, behind its child list.
+    // The event's listing must overtake the resync's read of `/r`. Throttling moves that read to
+    // the end of the queue.
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
+    // `/r/c` has replaced `/r/a` and its child.
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
     answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
 
@@ -255,7 +257,7 @@ fn a_resync_lists_again_and_accepts_older_states() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
-        // The new leaf `c` is listed to set its child watch. `b` still had one from `loaded`.
+        // The new leaf `c` is listed to set its child watch. `b` is not: its watch is still set.
         if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }

@@ -80,15 +80,7 @@ pub(super) async fn run(
     let mut states = task.client.states();
     let mut waiting = Waiting::Connection;
     loop {
-        let may_retry_early = task.may_retry_early(&waiting);
-        let early_retry = async {
-            if may_retry_early {
-                // Boxed, because few caches ever need it.
-                Box::pin(task.retry_trigger.triggered(&task.client)).await;
-            } else {
-                pending::<()>().await;
-            }
-        };
+        let early_retry = task.early_retry(task.may_retry_early(&waiting));
         let input = first! {
             input = next_input(&task.publisher, &mut states, &mut waiting) => input,
             () = early_retry => Input::ReadAgain,
@@ -99,9 +91,9 @@ pub(super) async fn run(
             Input::State(State::Connecting | State::Suspended { .. } | State::PresumedLost | State::Ended(_)) => {
                 task.is_connected = false;
                 task.update_view(|view| view.is_stale = true);
-                continue;
+                waiting
             }
-            Input::ReadAgain => task.start_read(None, waiting),
+            Input::ReadAgain => task.start_full_read(waiting),
             Input::NodeRead(Ok(read)) => task.handle_reply(read),
             Input::NodeRead(Err(Error::Lost)) => task.handle_lost_read(),
             Input::SessionOver | Input::NodeRead(Err(Error::Ended { .. })) => {
@@ -121,19 +113,25 @@ impl Task {
         self.is_connected && is_denied
     }
 
+    async fn early_retry(&self, is_allowed: bool) {
+        if !is_allowed {
+            return pending().await;
+        }
+        // Boxed, because few caches ever need it.
+        Box::pin(self.retry_trigger.triggered(&self.client)).await;
+    }
+
     fn handle_connected(&mut self, waiting: Waiting) -> Waiting {
         self.is_connected = true;
         if self.lost_reads >= SUSPICIOUS_LOST_READS {
             // The read probably causes the disconnects, so let its back-off continue. Only a read
             // in flight is restarted, because its session may have ended.
             let is_reading = matches!(waiting, Waiting::Reply(_));
-            return if is_reading { self.start_read(None, waiting) } else { waiting };
+            return if is_reading { self.start_full_read(waiting) } else { waiting };
         }
         self.backoff.reset();
         // The session restores the watch, but the server may not accept it. So read anyway.
-        //
-        // `cached` lets the read skip unchanged data. Omit it after an error (`trouble`), because
-        // only a full read shows that the data is readable again.
+        // If the last read has failed, only a full read shows that the data is readable again.
         let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
         self.start_read(cached, waiting)
     }
@@ -166,9 +164,12 @@ impl Task {
         Waiting::Change { watcher: None, retry: Some(retry) }
     }
 
-    /// Starts a new read. Drops the old watch only after the read has set a new one, so that the
-    /// node stays watched. After a reconnect, `cached` is the last known state: if an `exists`
-    /// confirms it, large data is not downloaded again.
+    fn start_full_read(&self, before: Waiting) -> Waiting {
+        self.start_read(None, before)
+    }
+
+    /// Starts a read. If an `exists` confirms the `cached` state, large data is not downloaded
+    /// again. The old watch is dropped only after the read, so that the node stays watched.
     fn start_read(&self, cached: Option<NodeState>, before: Waiting) -> Waiting {
         let client = self.client.clone();
         let path = self.path.clone();

@@ -35,7 +35,9 @@ fn a_depth_counts_from_the_root() {
 fn a_node_that_is_not_accepted_still_leads_to_its_children() {
     struct Case<'a> {
         path: &'a str,
+        /// Whether callers may see the node, by the `accept` filter.
         shows: bool,
+        /// Whether the cache reads the node, to show it or to reach its children.
         includes: bool,
     }
     let accept: Filter = Arc::new(|path| !path.ends_with("hidden"));
