@@ -26,7 +26,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
                 let mut attempt = attempt.clone();
                 // A server may accept the TCP connection and then stay silent. If its host name has
                 // other addresses to try, the address timer limits the wait for the handshake.
-                attempt.start_address_timer(self.now, self.dials);
+                attempt.start_address_timer(self.now, self.dials_since_stable);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
         }
@@ -34,7 +34,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_stage(&mut self, link: LinkId, stage: Stage, now: Instant) {
         self.advance_time(now);
-        let dials = self.dials;
+        let dials = self.dials_since_stable;
         let Phase::Dialing(attempt) = &mut self.phase else { return };
         if attempt.id != link {
             return;
@@ -142,9 +142,9 @@ impl<T, W: Clone> Machine for Session<T, W> {
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {
             // This attempt only looked up the SRV records. Dial a real server at once
-            // (`until: None`), without back-off.
-            self.enter(Phase::Offline { until: None });
-            self.dials = 0;
+            // (`backoff_until: None`), without back-off.
+            self.enter(Phase::Offline { backoff_until: None });
+            self.dials_since_stable = 0;
         }
         self.replace_servers(servers);
     }

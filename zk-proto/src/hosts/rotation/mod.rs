@@ -150,6 +150,15 @@ impl Rotation {
         Some(self.servers[index].start_dial())
     }
 
+    /// Returns how many servers `next_writable_probe` takes turns with.
+    pub(crate) fn writable_probe_targets(&self) -> usize {
+        match self.servers.as_slice() {
+            // The client does not know which address it is connected to, so it asks all of them.
+            [only] if only.address_count > 1 => usize::from(only.address_count),
+            servers => servers.len() - 1,
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn current(&self) -> Option<&Server> {
         self.current.map(|index| &self.servers[index].server)

@@ -88,7 +88,7 @@ impl<T, W: Clone> Session<T, W> {
         self.closed_handshakes = None;
         self.last_server = None;
         self.failed_logins = None;
-        self.status_probes = 0;
+        self.reset_status_probes();
         self.liveness.handle_end();
         self.closing = None;
         self.is_close_requested = false;

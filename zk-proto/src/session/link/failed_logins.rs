@@ -27,7 +27,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Records a link that ends because its login failed. Once the failures span a session timeout,
     /// returns a back-off that is long enough for the servers to expire the session.
     pub(super) fn backoff_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
-        let Phase::Sasl { outcome: handshake, .. } = &self.phase else { return None };
+        let Phase::Sasl { handshake, .. } = &self.phase else { return None };
         // `Deferred` means that the client's own SASL mechanism did not produce a token in time.
         let has_login_failed = matches!(cause, DisconnectReason::Sasl(_) | DisconnectReason::Deferred);
         // A read-only server is cut off from the leader, so it cannot renew a session.
@@ -45,7 +45,7 @@ impl<T, W: Clone> Session<T, W> {
         let timeout = self.timeout();
         // A gap of more than a session timeout between two logins was an outage, and begins a new
         // series.
-        let series = self.failed_logins.take().filter(|series| handshake.sent < series.last + timeout);
+        let series = self.failed_logins.take().filter(|series| handshake.sent_at < series.last + timeout);
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
         let has_failed_for_a_timeout = self.now >= first + timeout;

@@ -67,8 +67,8 @@ impl<T, W: Clone> Session<T, W> {
         self.last_server.as_ref().is_some_and(|last| last.is_returning)
     }
 
-    /// Returns whether a disconnect with `cause` means that step 3 has failed.
-    pub(super) fn has_return_to_last_server_failed(&self, cause: &DisconnectReason) -> bool {
+    /// Returns whether this disconnect means that step 3 has failed, so that B's answer stands.
+    pub(super) fn is_expiry_confirmed_by(&self, cause: &DisconnectReason) -> bool {
         // `is_returning` is already set when step 2 disconnects from B, which must not count as a
         // failure of A. Only that disconnect has this cause: if A does not know the session either,
         // `handle_unknown_session` ends the session instead.

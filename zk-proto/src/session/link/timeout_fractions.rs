@@ -1,14 +1,16 @@
 //! The tuned numbers that pace reconnecting, as fractions of the session timeout.
 //!
-//! An attempt to reconnect, including the handshake, may take `budget / (servers + 1)`. The
-//! *budget* is the session's remaining time, minus a reserve. A fixed limit would not work: waiting
-//! 5 s for a dead server is harmless with a session timeout of 60 s, but loses a 4 s session.
+//! A fixed time limit would not work: waiting 5 s for a dead server is harmless with a session
+//! timeout of 60 s, but loses a 4 s session. So the client divides a *budget*: the session's
+//! remaining time, minus a reserve. A *round* is one attempt to connect to each server.
 //!
-//! A *round* is one attempt at each server. With three servers and a budget of 6 s:
+//! | rule | with three servers and a budget of 6 s |
+//! |---|---|
+//! | each server gets one part of the budget, and one is left for a retry | 1.5 s per attempt |
+//! | the *round interval*, from one round's start to the next, is half of the budget | 3 s |
+//! | the back-offs within a round share a quarter of that interval | 250 ms each |
 //!
-//! * Each of the three attempts may take 1.5 s, which leaves 1.5 s for a retry.
-//! * If the attempts fail quickly, the next round starts within 3 s, half of the budget.
-//! * The back-offs within a round share a quarter of those 3 s, so each takes at most 250 ms.
+//! A server is *silent* if it did not answer its last attempt. All silent servers share one part.
 //!
 //! [`time_left`](super::time_left) recomputes these limits before each attempt and back-off, so
 //! they shrink with the budget. This file has their bounds. The times in parentheses are for the
@@ -51,9 +53,6 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
 /// The minimum time limit for an attempt at the only server, or at one that is not silent (500 ms).
-///
-/// A server is *silent* if it did not answer its last attempt. All silent servers together get one
-/// server's share of the budget.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// How far the client extends a short time limit on a slow network (1 s). Longer limits stay.
@@ -62,8 +61,8 @@ pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 /// Without this cap, one slow handshake would use up the time for the other servers.
 pub(super) const MAX_EXTENDED_ATTEMPT: Fraction = Fraction::one_over(10);
 
-/// The minimum *round interval*: the time from the start of one round to that of the next (500 ms).
-/// The client shortens back-offs to keep to the interval. Attempts that time out can overrun it.
+/// The minimum round interval (500 ms). The client shortens back-offs to keep to the interval.
+/// Attempts that time out can overrun it.
 ///
 /// The design goal is to save the session even if a server is back only for the last tenth of the
 /// timeout (1 s). Two such intervals fit into that time. The test
@@ -87,12 +86,12 @@ pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(4
 /// `docs/guarantees.md`, section "Outages", assumes that connecting takes at most this long.
 pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
-/// An attempt at the only server ends this long before the guards expire (500 ms), to leave time
-/// for one more. If that conflicts with the minimum below, the minimum wins.
+// Guards limit an attempt at the only server to `max(their time left - reserve, minimum)`.
+
+/// The reserve (500 ms), which leaves time for one more attempt.
 pub(super) const SINGLE_SERVER_GUARD_RESERVE: Fraction = MIN_ATTEMPT;
 
-/// Guards never shorten an attempt at the only server below this (2.5 s), though the session's
-/// remaining time can. The server may just be slow, and no other could use the saved time.
+/// The minimum (2.5 s). The server may just be slow, and no other could use the saved time.
 pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
 
 // After a takeover: the client resumes a session of another process. It does not know how much time
@@ -112,8 +111,8 @@ pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::
 /// The time limit for the attempt at one favoured server in each round (5 s). The servers take
 /// turns at being favoured, so that the client eventually reaches a slow one.
 ///
-/// In every fourth round, a silent favoured server gets a new client's limit (10 s with up to four
-/// servers), in case it is very slow. Such a round can outlast the session.
+/// Every fourth round is an exception, and can outlast the session: a silent favoured server then
+/// gets the full [`link_timeout`](super::timing::link_timeout) (10 s with up to four servers).
 pub(super) const FAVOURED_ATTEMPT: Fraction = Fraction::one_over(2);
 
 /// The total time for the attempts at all other servers in a round (2.5 s).

@@ -1,16 +1,26 @@
 //! How long an attempt to connect may take: pure functions of the settings.
 //!
-//! A *link* is one connection to one server. A *round* is one attempt with each server.
+//! A *round* is one attempt at each server. The time limit varies in a *cycle* of four rounds,
+//! which allow 1, 2, 1 and 4 times a server's *share* of the session timeout. The longer limits
+//! reach slow servers. The short ones keep dead servers from delaying the connection to one that
+//! has recovered.
 
 use core::time::Duration;
 
 use crate::Config;
 
-/// The time that each server gets even if there are many, unless the session timeout is too short.
+pub(super) const ROUNDS_PER_CYCLE: usize = 4;
+
+// Positions in the cycle.
+pub(super) const BASE_ROUND: usize = 0;
+pub(super) const DOUBLE_ROUND: usize = 1;
+pub(super) const LONGEST_ROUND: usize = 3;
+
+/// Each server's share even if there are many, unless the session timeout is too short.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// The minimum timeout in the longest round: a dead name server delays a lookup by 5 s.
-const MIN_LONG_ATTEMPT: Duration = Duration::from_secs(5);
+const MIN_LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// How long a server that has accepted the connection may be silent if its name has other
 /// addresses.
@@ -19,35 +29,19 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often `ADDRESS_TIMEOUT` doubles at most.
 const MAX_DOUBLINGS: u32 = 10;
 
-/// Returns how long a link may take from dialling to being ready. `rounds` counts the rounds over
-/// all servers since the last stable link.
-///
-/// Successive rounds give an attempt 1, 2, 1 and 4 times the basic time, and then start over. The
-/// long rounds are for slow servers. The short ones keep dead servers from delaying the connection
-/// to one that has recovered.
-pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, rounds: usize) -> Duration {
-    // After leaving a silent server, a session has a third of its timeout left. So one attempt gets
-    // at most a quarter, in case the next server accepts and is silent too.
+/// Returns how long an attempt in this `round` may take, until its connection is ready.
+pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, round: usize) -> Duration {
+    // The client leaves a silent server after two thirds of the timeout. A share must be shorter
+    // than the remaining third, in case the next server accepts and is silent too.
     let max_share = session_timeout / 4;
     let equal_share = session_timeout / u32::try_from(servers.max(1)).unwrap_or(u32::MAX);
     let share = equal_share.max(MIN_SHARE).min(max_share);
-    let default = match rounds % 4 {
-        0 | 2 => share,
-        1 => share * 2,
-        _ => (share * 4).max(MIN_LONG_ATTEMPT),
+    let default = match round % ROUNDS_PER_CYCLE {
+        DOUBLE_ROUND => share * 2,
+        LONGEST_ROUND => (share * 4).max(MIN_LONGEST_ATTEMPT),
+        _ => share,
     };
     config.link_timeout.unwrap_or(default).max(Duration::from_millis(1))
-}
-
-/// Returns a value of `rounds` for which `link_timeout` gives a slow server extra time: 3 (four
-/// times the time) for a single server, and 1 (twice the time) if others wait for their turn.
-pub(super) fn long_round(servers: usize) -> usize {
-    if servers == 1 { 3 } else { 1 }
-}
-
-/// Returns whether [`link_timeout`] gives this round the most time.
-pub(super) fn is_longest_round(rounds: usize) -> bool {
-    rounds % 4 == 3
 }
 
 /// Returns how long a server that has accepted the connection may be silent before the client tries

@@ -1,5 +1,5 @@
-//! Tracks the traffic on the current connection, and decides which replies prove that the session
-//! is alive.
+//! Tracks the traffic on the current connection, and decides which replies *confirm* that the
+//! session is alive.
 //!
 //! The holder of a lock has to know until when its session cannot have expired. Normally a reply
 //! shows that: if the server answers a request that was sent at 12:00:00, the session was alive at
@@ -17,25 +17,22 @@ use alloc::collections::VecDeque;
 
 use crate::{Instant, code::ErrorCode};
 
-/// The rule for which replies of the connected server prove that the session is alive.
+/// Which replies of the connected server confirm that the session is alive.
 ///
-/// The handshake chooses the rule. It changes later only between `Replies` and `Throttled`.
+/// The handshake chooses this rule. It changes later only between `AnyReply` and `SyncOrWrite`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) enum ProofRule {
-    /// Every reply counts. This is the rule for an ordinary ZooKeeper server.
-    Replies,
-    /// Only replies to pings and writes count. This is the rule for ClickHouse Keeper, where a
-    /// follower answers reads without telling its leader.
-    PingsAndWrites,
-    /// No reply counts until a `sync` or a write succeeds. The server has rejected a periodic
-    /// `sync` as throttled. It does that without asking its leader, so it may be cut off.
-    Throttled,
-    /// No reply counts. The server is read-only: it is cut off from the quorum, which decides
-    /// whether the session has expired.
-    ReadOnly,
-    /// Every reply counts, although the server is read-only. The session is local to this server,
-    /// so no leader can expire it.
-    Local,
+pub(in crate::session) enum ConfirmedBy {
+    /// The rule for an ordinary ZooKeeper server.
+    AnyReply,
+    /// The rule for ClickHouse Keeper, where a follower answers reads without telling its leader.
+    PingOrWrite,
+    /// Only a successful `sync` or write, because the server has throttled a periodic `sync`. It
+    /// does that without asking its leader, so it may be cut off.
+    SyncOrWrite,
+    /// The server is read-only: it is cut off from the quorum, which may expire the session.
+    NoReply,
+    /// Any reply of a read-only server that alone knows the session, so no leader can expire it.
+    LocalReply,
 }
 
 /// The kind of request that a reply answers.
@@ -53,7 +50,7 @@ pub(in crate::session) enum Message {
 /// The liveness records of the connection that serves the session.
 #[derive(Debug)]
 pub(in crate::session) struct Contact {
-    pub(super) proof: ProofRule,
+    pub(super) confirmed_by: ConfirmedBy,
     /// Whether there is another server address that the session could move to.
     pub(super) has_other_address: bool,
     /// When bytes last arrived.
@@ -77,9 +74,9 @@ pub(in crate::session) struct Contact {
 }
 
 impl Contact {
-    pub(crate) fn new(proof: ProofRule, handshake_sent: Instant, now: Instant) -> Self {
+    pub(crate) fn new(confirmed_by: ConfirmedBy, handshake_sent: Instant, now: Instant) -> Self {
         Self {
-            proof,
+            confirmed_by,
             has_other_address: true,
             last_heard: now,
             last_frame_progress: None,
@@ -96,35 +93,34 @@ impl Contact {
         Self { has_other_address, ..self }
     }
 
-    /// Applies the [`ProofRule`] to a reply, and changes the rule if throttling begins or ends.
-    ///
-    /// Returns whether the reply proves that the session was alive when the request was sent.
+    /// Returns whether the reply confirms that the session was alive when the request was sent.
+    /// Changes `confirmed_by` if throttling begins or ends.
     #[inline]
     pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode) -> bool {
         if matches!(error, ErrorCode::SessionExpired | ErrorCode::SessionMoved) {
             return false;
         }
-        match self.proof {
-            ProofRule::Replies => {
+        match self.confirmed_by {
+            ConfirmedBy::AnyReply => {
                 if message == Message::PeriodicSync && matches!(error, ErrorCode::ThrottledOp) {
-                    self.proof = ProofRule::Throttled;
+                    self.confirmed_by = ConfirmedBy::SyncOrWrite;
                 }
                 // The throttled reply itself still counts. A server can be cut off unnoticed
                 // between two periodic `sync`s anyway, and the lock holder's deadline has a safety
                 // margin for that.
                 true
             }
-            ProofRule::Throttled => {
+            ConfirmedBy::SyncOrWrite => {
                 let needs_leader = matches!(message, Message::Sync | Message::PeriodicSync | Message::Write);
                 let has_reached_leader = needs_leader && matches!(error, ErrorCode::Ok);
                 if has_reached_leader {
-                    self.proof = ProofRule::Replies;
+                    self.confirmed_by = ConfirmedBy::AnyReply;
                 }
                 has_reached_leader
             }
-            ProofRule::PingsAndWrites => matches!(message, Message::Ping | Message::Write),
-            ProofRule::ReadOnly => false,
-            ProofRule::Local => true,
+            ConfirmedBy::PingOrWrite => matches!(message, Message::Ping | Message::Write),
+            ConfirmedBy::NoReply => false,
+            ConfirmedBy::LocalReply => true,
         }
     }
 }
@@ -186,7 +182,7 @@ impl Contact {
     /// Records that requests were sent, which postpones the next heartbeat. With ClickHouse Keeper
     /// it does not: reads do not count there, so heartbeats keep a fixed interval.
     pub(crate) fn handle_requests_sent(&mut self, now: Instant) {
-        if self.proof != ProofRule::PingsAndWrites {
+        if self.confirmed_by != ConfirmedBy::PingOrWrite {
             self.last_sent = now;
         }
     }

@@ -5,30 +5,30 @@
 //! guards, such as held locks, also sends a `sync` periodically. A cut-off follower cannot answer
 //! it, nor any later request, because replies keep their order.
 
-use super::{Liveness, ProofRule};
+use super::{ConfirmedBy, Liveness};
 use crate::Instant;
 
-/// Guards count as lost some time before the session can expire. By default, this *margin* is a
-/// quarter of the session timeout.
+/// How many heartbeats an idle client sends per session timeout.
 ///
-/// A follower may answer a heartbeat, and fail before it reports that to the leader. The leader
-/// then counts the timeout from the previous heartbeat. So heartbeats must be at most one margin
-/// apart. The Java client's interval, a third of the timeout, would be too long.
+/// Guards count as lost a *margin* before the session can expire, by default a quarter of the
+/// timeout. A follower may answer a heartbeat, and fail before it reports that to the leader. The
+/// leader then counts the timeout from the previous heartbeat. So heartbeats must be at most one
+/// margin apart. The Java client's interval, a third of the timeout, would be too long.
 pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
-/// The client can be sure only that its last answered `sync` reached the leader. The follower may
-/// be cut off up to one `sync` interval later. It may then keep answering for up to one more, until
-/// the next `sync` blocks it. The margin must cover both intervals, so `sync`s are twice as
-/// frequent as heartbeats.
+/// How many `sync`s a client with guards sends per session timeout.
+///
+/// The margin must cover two `sync` intervals. A follower may be cut off up to one interval after
+/// the last answered `sync`. It may then keep answering for one more, until a `sync` blocks it.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {
-    /// Returns `None` without a connection (`contact`), or if a heartbeat already waits to be sent.
+    /// Returns `None` without a connection, or if a heartbeat already waits to be sent.
     #[inline]
     pub(crate) fn ping_at(&self) -> Option<Instant> {
         self.contact()
             .filter(|contact| !contact.is_ping_due)
-            .map(|contact| contact.last_sent.plus_nanos(self.timeout / PINGS_PER_TIMEOUT))
+            .map(|contact| contact.last_sent.plus_nanos(self.timeout_nanos / PINGS_PER_TIMEOUT))
     }
 
     #[inline]
@@ -38,16 +38,16 @@ impl Liveness {
             return None;
         }
         let contact = self.contact()?;
-        // `proof` says which replies on this connection confirm that the session is alive.
-        let is_needed = match contact.proof {
-            ProofRule::Replies => self.has_guards,
-            // The last `sync` was throttled. No reply counts until a `sync` or a write succeeds.
-            ProofRule::Throttled => true,
-            // On ClickHouse Keeper (`PingsAndWrites`), pings already reach the leader. The other
-            // two rules are for a read-only server, which has no leader to ask.
-            ProofRule::PingsAndWrites | ProofRule::ReadOnly | ProofRule::Local => false,
+        let is_needed = match contact.confirmed_by {
+            ConfirmedBy::AnyReply => self.has_guards,
+            // The last `sync` was throttled.
+            ConfirmedBy::SyncOrWrite => true,
+            // On ClickHouse Keeper, pings already reach the leader.
+            ConfirmedBy::PingOrWrite => false,
+            // A read-only server has no leader to ask.
+            ConfirmedBy::NoReply | ConfirmedBy::LocalReply => false,
         };
-        is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / SYNCS_PER_TIMEOUT))
+        is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout_nanos / SYNCS_PER_TIMEOUT))
     }
 
     /// Makes a heartbeat and a `sync` due if it is time. Returns whether a heartbeat became due,

@@ -9,13 +9,14 @@
 //!
 //! | time | deadline |
 //! |---|---|
+//! | 1.5 s | `sync_at`: with guards, check that the server reaches its leader |
 //! | 3 s | `ping_at`: send a heartbeat |
 //! | 8 s | `leave_at`: leave the silent server, in time to reach another (earlier with guards) |
-//! | 9 s | `valid_until`: guards are lost |
+//! | 9 s | `valid_until`: guards are lost (`lapses_at` while connected, which caps the margin) |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
-//! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The event loop
-//! asks for the deadlines in every turn.
+//! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The driver asks
+//! for the deadlines in every turn.
 
 mod contact;
 mod heartbeats;
@@ -27,7 +28,7 @@ use core::time::Duration;
 
 use super::link::time_left::TimeLeft;
 use crate::{Config, Instant, code::ErrorCode};
-pub(super) use contact::{Contact, Message, ProofRule};
+pub(super) use contact::{ConfirmedBy, Contact, Message};
 
 /// Why no server confirmed the session before its [`valid_until`](super::Session::valid_until), so
 /// that guards were lost. The session itself may have survived.
@@ -56,8 +57,8 @@ pub enum Lapse {
 enum State {
     /// The session has not connected yet, or has ended.
     Unconnected,
-    /// `Contact` records the traffic. Its [`ProofRule`] says which replies confirm the session:
-    /// only the leader expires sessions, and a server may answer without reaching it.
+    /// Not every reply confirms the session ([`ConfirmedBy`]): only the leader expires sessions,
+    /// and a server may answer without reaching it.
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -71,13 +72,13 @@ enum State {
 pub(super) struct Liveness {
     state: State,
     /// The session timeout.
-    timeout: u64,
+    timeout_nanos: u64,
     /// How much earlier than `earliest_expiry` guards end. See [`Config::validity_margin`].
-    margin: u64,
+    margin_nanos: u64,
     /// The send time of the latest message whose reply confirmed the session.
     confirmed: Option<Instant>,
     /// How long the last connection took to become ready: the estimate for the next one.
-    connect_time: u64,
+    connect_nanos: u64,
     /// Whether the client holds any guard.
     pub(super) has_guards: bool,
     /// Turns off the periodic `sync`, which checks that the server still reaches its leader.
@@ -89,10 +90,10 @@ impl Liveness {
     pub(super) fn new(config: &Config) -> Self {
         let mut liveness = Self {
             state: State::Unconnected,
-            timeout: 0,
-            margin: 0,
+            timeout_nanos: 0,
+            margin_nanos: 0,
             confirmed: None,
-            connect_time: 0,
+            connect_nanos: 0,
             has_guards: false,
             #[cfg(feature = "test-hooks")]
             skips_syncs: false,
@@ -103,59 +104,56 @@ impl Liveness {
     }
 
     pub(super) fn set_timeout(&mut self, config: &Config, timeout: Duration) {
-        self.timeout = nanos(timeout);
-        self.margin = config.validity_margin.map_or(self.default_margin(), nanos);
+        self.timeout_nanos = nanos(timeout);
+        self.margin_nanos = config.validity_margin.map_or(self.default_margin_nanos(), nanos);
     }
 
     /// A follower reports heartbeats to the leader only every half tick, and may fail before it has
     /// reported the last one. The leader then counts the timeout from the heartbeat before. So the
     /// default margin is one heartbeat interval.
     #[inline]
-    fn default_margin(&self) -> u64 {
-        self.timeout / heartbeats::PINGS_PER_TIMEOUT
+    fn default_margin_nanos(&self) -> u64 {
+        self.timeout_nanos / heartbeats::PINGS_PER_TIMEOUT
     }
 
     /// Returns the margin, but at most half the timeout. With much more, guards would be lost on a
     /// healthy connection, before the next heartbeat is answered.
     #[inline]
-    fn capped_margin(&self) -> u64 {
-        self.margin.min(self.timeout / 2)
+    fn capped_margin_nanos(&self) -> u64 {
+        self.margin_nanos.min(self.timeout_nanos / 2)
     }
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
-    pub(super) fn handle_handshake(&mut self, sent: Instant, proof: ProofRule) {
-        // A read-only server has no leader, so it cannot know whether the session has expired.
-        if proof != ProofRule::ReadOnly {
+    pub(super) fn handle_handshake(&mut self, sent: Instant, confirmed_by: ConfirmedBy) {
+        if confirmed_by != ConfirmedBy::NoReply {
             self.confirmed = self.confirmed.max(Some(sent));
         }
     }
 
     pub(super) fn handle_ready(&mut self, contact: Contact, connect_time: Duration) {
-        self.connect_time = nanos(connect_time);
+        self.record_connect_time(connect_time);
         self.state = State::Connected(contact);
     }
 
-    /// Records the duration of a handshake in which the server refused the session, as the estimate
-    /// for the next connection.
-    pub(super) fn handle_refusal(&mut self, connect_time: Duration) {
-        self.connect_time = nanos(connect_time);
+    pub(super) fn record_connect_time(&mut self, connect_time: Duration) {
+        self.connect_nanos = nanos(connect_time);
     }
 
     /// Returns whether a successful reply can skip `handle_reply`, because the session is already
     /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
     ///
-    /// Under `ProofRule::Throttled`, replies confirm nothing until a `sync` or a write succeeds.
-    /// `handle_reply` must then see every reply, to notice that success.
+    /// Under `SyncOrWrite`, `handle_reply` must see every reply, to notice when throttling ends.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
-        self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != ProofRule::Throttled)
+        self.confirmed >= Some(sent)
+            && self.contact().is_some_and(|contact| contact.confirmed_by != ConfirmedBy::SyncOrWrite)
     }
 
     #[inline]
     pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode, sent: Instant) {
         let Some(contact) = self.contact_mut() else { return };
-        let proves_session_alive = contact.handle_reply(message, error);
-        if proves_session_alive {
+        let confirms_session = contact.handle_reply(message, error);
+        if confirms_session {
             self.confirmed = self.confirmed.max(Some(sent));
         }
     }
@@ -191,24 +189,24 @@ impl Liveness {
     }
 
     pub(super) fn connect_time(&self) -> Duration {
-        Duration::from_nanos(self.connect_time)
+        Duration::from_nanos(self.connect_nanos)
     }
 
     /// Returns when a leader that has heard of every answered message may expire the session.
     pub(super) fn earliest_expiry(&self) -> Option<Instant> {
-        Some(self.confirmed?.plus_nanos(self.timeout))
+        Some(self.confirmed?.plus_nanos(self.timeout_nanos))
     }
 
     /// Returns until when no server can have expired the session. A disconnected client loses its
     /// guards then.
     pub(super) fn valid_until(&self) -> Option<Instant> {
-        Some(self.confirmed?.plus_nanos(self.timeout.saturating_sub(self.margin)))
+        Some(self.confirmed?.plus_nanos(self.timeout_nanos.saturating_sub(self.margin_nanos)))
     }
 
     /// Returns when a connected client loses its guards. This is `valid_until` with the margin
     /// capped, so that a large margin cannot end guards on a healthy connection.
     pub(super) fn lapses_at(&self) -> Option<Instant> {
-        Some(self.confirmed?.plus_nanos(self.timeout - self.capped_margin()))
+        Some(self.confirmed?.plus_nanos(self.timeout_nanos - self.capped_margin_nanos()))
     }
 
     /// Returns the reason to report if guards are lost now.
@@ -217,11 +215,11 @@ impl Liveness {
         match &self.state {
             State::Suspended { cause, .. } => *cause,
             State::Unconnected => Lapse::Disconnected,
-            State::Connected(contact) => match contact.proof {
-                ProofRule::Throttled => Lapse::Throttled,
-                ProofRule::ReadOnly => Lapse::ReadOnly,
+            State::Connected(contact) => match contact.confirmed_by {
+                ConfirmedBy::SyncOrWrite => Lapse::Throttled,
+                ConfirmedBy::NoReply => Lapse::ReadOnly,
                 // Replies do count on this connection, so they must have come too late.
-                ProofRule::Replies | ProofRule::PingsAndWrites | ProofRule::Local => Lapse::Late,
+                ConfirmedBy::AnyReply | ConfirmedBy::PingOrWrite | ConfirmedBy::LocalReply => Lapse::Late,
             },
         }
     }
@@ -236,12 +234,12 @@ impl Liveness {
     /// session.
     pub(super) fn time_left(&self, now: Instant) -> Option<TimeLeft> {
         let outage_start = self.suspended_at().unwrap_or(now);
-        let time_left = TimeLeft::new(Duration::from_nanos(self.timeout), self.confirmed, outage_start, now)?;
-        let until_guards_end = match self.valid_until() {
+        let time_left = TimeLeft::new(Duration::from_nanos(self.timeout_nanos), self.confirmed, outage_start, now)?;
+        let guard_time_left = match self.valid_until() {
             Some(end) if self.has_guards && now < end => Some(end.saturating_since(now)),
             Some(_) | None => None,
         };
-        Some(time_left.with_guards(until_guards_end))
+        Some(time_left.with_guards(guard_time_left))
     }
 }
 

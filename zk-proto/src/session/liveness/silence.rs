@@ -21,11 +21,12 @@ impl Liveness {
     }
 
     /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
-    /// default ends guards earlier, so its excess over the default is subtracted.
+    /// default ends guards earlier, so its excess is subtracted. The margin is capped at half the
+    /// timeout, so the excess is at most a quarter.
     #[inline]
     pub(crate) fn max_silence_nanos(&self) -> u64 {
-        let excess_margin = self.capped_margin().saturating_sub(self.default_margin());
-        self.timeout.saturating_mul(2) / 3 - excess_margin
+        let excess_margin = self.capped_margin_nanos().saturating_sub(self.default_margin_nanos());
+        self.timeout_nanos.saturating_mul(2) / 3 - excess_margin
     }
 
     /// Returns when to leave a silent server in order to reach another one before guards are lost.
@@ -38,12 +39,12 @@ impl Liveness {
         if !self.has_guards || !contact.has_other_address {
             return None;
         }
-        let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
-        let not_before = contact.silent_since().plus_nanos(self.timeout / 3);
+        let time_to_move = Duration::from_nanos(self.timeout_nanos / 6) + self.connect_time() * 2;
+        let not_before = contact.silent_since().plus_nanos(self.timeout_nanos / 3);
         Some((self.lapses_at()? - time_to_move).max(not_before))
     }
 
-    /// Postpones `leave_at` if the event loop is late with a heartbeat, because the server's answer
+    /// Postpones `leave_at` if the driver is late with a heartbeat, because the server's answer
     /// will be equally late. Uses at most half of the time that the session has left. The other
     /// half is for reaching another server.
     #[cold]
@@ -54,7 +55,7 @@ impl Liveness {
         };
         let delay = now.saturating_since(ping_at);
         let Some(contact) = self.contact_mut() else { return };
-        // If an earlier ping is unanswered, the silence is not the event loop's fault.
+        // If an earlier ping is unanswered, the silence is not the driver's fault.
         if delay >= MIN_LATENESS && contact.pings_in_flight.is_empty() {
             let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
             contact.grace_until = (leave_at + delay).min(halfway_to_expiry);

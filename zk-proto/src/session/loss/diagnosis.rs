@@ -52,11 +52,12 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 
 /// Explains why servers did not know the session although its timeout had not passed.
 fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
-    // If the session's own server no longer knows it, the session was ended there. But servers are
-    // compared by host name, and several can share one. If the client disconnected on purpose
-    // (`Left`), it may have reached another server with that name.
-    let may_be_other_server = lost.reason == DisconnectReason::Left && !unknown_to.other_server;
-    if unknown_to.last_server && !may_be_other_server {
+    // If the session's own server no longer knows it, the session was ended there. But several
+    // servers can share a host name. After a deliberate move (`Left`), the refusal may come from
+    // another of them. A refusal under a different name removes that doubt, because the client then
+    // returns to the exact address that it has left.
+    let is_same_server = lost.reason != DisconnectReason::Left || unknown_to.other_server;
+    if unknown_to.last_server && is_same_server {
         return LossCause::EndedByServer;
     }
     // With `localSessionsEnabled`, only the server that created a session may know it.
@@ -138,7 +139,8 @@ struct SessionUnknownTo {
 
 impl SessionUnknownTo {
     fn new(facts: &[Fact], lost: &LostLink) -> Self {
-        let refusals = || FailedDials::since(facts, lost).filter(|dials| dials.obstacle == Obstacle::UnknownSession);
+        let refusals =
+            || FailedDials::since(facts, lost).filter(|failure| failure.obstacle == Obstacle::UnknownSession);
         Self {
             last_server: refusals().any(|refusal| refusal.server.same_place(&lost.server)),
             other_server: refusals().any(|refusal| !refusal.server.same_place(&lost.server)),

@@ -60,8 +60,8 @@ pub(super) fn last_probe(facts: &[Fact]) -> Option<ProbeResult<'_>> {
 /// Returns the error to quote beside `cause`, such as "Connection refused" for `ServersDown`.
 /// Prefers the latest dial that points to the cause, and falls back on the disconnect.
 pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCause) -> Option<Box<str>> {
-    let dials = FailedDials::since(facts, lost).filter(|dial| points_to(cause, dial.obstacle, dial.server));
-    if let Some(latest) = dials.max_by_key(|dial| dial.at) {
+    let failures = FailedDials::since(facts, lost).filter(|failure| points_to(cause, failure.obstacle, failure.server));
+    if let Some(latest) = failures.max_by_key(|failure| failure.at) {
         return text_if_informative(latest.reason);
     }
     let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
@@ -91,12 +91,12 @@ fn text_if_informative(reason: &DisconnectReason) -> Option<Box<str>> {
 }
 
 pub(super) fn is_unreachable_host(fact: &Fact) -> bool {
-    FailedDials::of(fact).is_some_and(|dials| dials.obstacle == Obstacle::Unreachable)
+    FailedDials::of(fact).is_some_and(|failure| failure.obstacle == Obstacle::Unreachable)
 }
 
 /// Returns the latest server that has closed connections without an answer more than once.
 pub(super) fn server_that_keeps_closing(facts: &[Fact]) -> Option<&Server> {
-    let dials = facts.iter().filter_map(FailedDials::of);
-    let closed = dials.filter(|dials| dials.obstacle == Obstacle::Closed && dials.times > 1);
-    closed.max_by_key(|dials| dials.at).map(|dials| dials.server)
+    let failures = facts.iter().filter_map(FailedDials::of);
+    let closed = failures.filter(|failure| failure.obstacle == Obstacle::Closed && failure.times > 1);
+    closed.max_by_key(|failure| failure.at).map(|failure| failure.server)
 }

@@ -82,7 +82,7 @@ pub(super) struct LostLink {
     pub(super) delivery: Option<Delivery>,
     /// Whether the host seems up but its server hangs: TCP acknowledged all bytes, without a reply.
     /// Not set once a dial has found a host unreachable.
-    pub(super) is_server_silent: bool,
+    pub(super) is_acked_but_unanswered: bool,
     /// Whether the client has reconnected or the session has ended.
     pub(super) is_outage_over: bool,
 }

@@ -20,11 +20,8 @@ fn at(seconds: u32) -> Instant {
     Instant::ORIGIN + SECOND * seconds
 }
 
-/// The lost connection. `reason` is `Silence` for a timeout, or `Hangup` for a transport failure
-/// without an error text. The client has reconnected since.
-///
-/// TCP's counters (`delivery`) are unknown. `is_server_silent` is false even after a timeout,
-/// because it requires proof that the server's host has acknowledged all bytes.
+/// The lost connection, as recorded once the client has reconnected. `reason` is `Silence` for a
+/// timeout, or `Hangup` for a closed connection. TCP's counters (`delivery`) are unknown.
 fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     LostLink {
         link: LinkId(1),
@@ -36,7 +33,7 @@ fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
         timeout: SECOND * 6,
         server_count: 3,
         delivery: None,
-        is_server_silent: false,
+        is_acked_but_unanswered: false,
         is_outage_over: true,
     }
 }
@@ -70,7 +67,7 @@ fn no_leader(at: Instant) -> Fact {
     Fact { at, kind: FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
 }
 
-/// Diagnoses an outage that has lasted from `lost.at` to `until`. The session has not ended.
+/// Diagnoses the outage from `lost.at` to `until`: the time of the reconnect, if there was one.
 fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
     diagnosis::diagnose(facts, lost, None, until)
 }
@@ -208,44 +205,49 @@ fn one_silent_server_does_not_prove_that_the_network_is_lost() {
     assert_eq!(diagnose_until(&[Fact { at: at(16), kind }], &lost, at(16)), Verdict::likely(LossCause::NetworkLost));
 }
 
+/// Diagnoses an outage in which TCP has retransmitted to "a" in vain, and a connect to "b" got no
+/// answer for 8 s. A later dial of "b" did connect, but timed out after `handshake_time`.
+fn diagnose_lost_packets(server_count: usize, handshake_time: Duration) -> Verdict {
+    let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
+    let lost = LostLink { delivery: Some(delivery), server_count, ..lost(Silence, at(14)) };
+    let waited = |stage, took| Fact { at: at(30), kind: timed_out("b", Some(stage), took) };
+    let facts = [waited(Stage::Connect { addresses: 1 }, SECOND * 8), waited(Stage::Handshake, handshake_time)];
+    diagnose_until(&facts, &lost, at(30))
+}
+
 #[test]
 fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
-    // "a" is unreachable, because TCP has retransmitted to it in vain. So is "b", whose connect
-    // gets no answer for 8 s. Another dial of "b" does connect, but times out in the handshake.
-    let waited = |stage, took| Fact { at: at(30), kind: timed_out("b", Some(stage), took) };
-    let delivery = Delivery { unacknowledged: 12, retransmissions: 4, last_acknowledged: SECOND * 4 };
-    let three_servers = LostLink { delivery: Some(delivery), ..lost(Silence, at(14)) };
-    let two_servers = LostLink { delivery: Some(delivery), server_count: 2, ..lost(Silence, at(14)) };
-    let verdict = |lost: &LostLink, handshake_time| {
-        let facts = [waited(Stage::Connect { addresses: 1 }, SECOND * 8), waited(Stage::Handshake, handshake_time)];
-        diagnose_until(&facts, lost, at(30))
-    };
+    let servers = 2;
 
     // A handshake needs a working network, so a slow one points to the server instead. But servers
     // may be slow for a moment when the network returns. So the verdict stays certain if handshakes
     // took at most a quarter as long as the unanswered connects, here 2 s.
-    assert_eq!(verdict(&two_servers, SECOND * 2), Verdict::certain(LossCause::NetworkLost));
-    assert_eq!(verdict(&two_servers, SECOND * 3), Verdict::likely(LossCause::NetworkLost));
-    assert_eq!(
-        verdict(&three_servers, SECOND * 2),
-        Verdict::likely(LossCause::NetworkLost),
-        "the third server was not tried"
-    );
+    assert_eq!(diagnose_lost_packets(servers, SECOND * 2), Verdict::certain(LossCause::NetworkLost));
+    assert_eq!(diagnose_lost_packets(servers, SECOND * 3), Verdict::likely(LossCause::NetworkLost));
+}
+
+#[test]
+fn lost_packets_do_not_prove_that_the_network_is_lost_if_a_server_was_not_tried() {
+    let servers = 3;
+
+    assert_eq!(diagnose_lost_packets(servers, SECOND * 2), Verdict::likely(LossCause::NetworkLost));
 }
 
 #[test]
 fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections() {
-    // "b" closes two handshakes, and the name lookup of "c" fails with an error. The client is
-    // still disconnected. After a reconnect it would not blame the lookup, because "a" has failed
-    // no dial and may have been reachable all along.
-    let lost = LostLink { is_outage_over: false, ..lost(Hangup, at(11)) };
-    let cause = |failed_lookups| {
+    // "b" closes two handshakes, and the name lookup of "c" fails with an error.
+    let cause = |failed_lookups, is_outage_over| {
+        let lost = LostLink { is_outage_over, ..lost(Hangup, at(11)) };
         let kind = quick_failures("c", Stage::Lookup, failed_lookups);
         diagnose_until(&[closed_handshakes(2, at(12)), Fact { at: at(12), kind }], &lost, at(12)).cause.name()
     };
+    let while_disconnected = |failed_lookups| cause(failed_lookups, false);
+    let after_reconnect = |failed_lookups| cause(failed_lookups, true);
 
     // Servers are dialled in turn, so a lead of one (3 to 2) may only reflect their order.
-    assert_eq!([cause(3), cause(4)], ["handshakes-closed", "lookup-failed"]);
+    assert_eq!([3, 4].map(while_disconnected), ["handshakes-closed", "lookup-failed"]);
+    // "a" has failed no dial, and may have been reachable all along.
+    assert_eq!(after_reconnect(4), "server-closed");
 }
 
 #[test]

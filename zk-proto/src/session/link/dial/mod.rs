@@ -28,9 +28,8 @@ impl<T, W: Clone> Session<T, W> {
         self.cancel_status_probe();
         self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // Tells the driver to avoid cached addresses when it starts a new session. They may now
-        // belong to another ensemble. That ensemble would refuse to resume a session, but would
-        // grant a new one.
+        // For a new session, the driver must look the name up again. A stale address could grant
+        // the session in the wrong ensemble.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
@@ -40,7 +39,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn begin_round(&mut self) {
-        self.allow_for_slow_servers();
+        self.lengthen_attempt_if_time_ran_out();
         self.round_began = self.now;
     }
 
@@ -53,8 +52,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn record_dial(&mut self) {
-        // Unlike `stats.dials`, this count restarts once a connection has worked for a while.
-        self.dials = self.dials.saturating_add(1);
+        self.dials_since_stable = self.dials_since_stable.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
         // A session taken over from another client starts without a connection, so its outage
@@ -68,10 +66,9 @@ impl<T, W: Clone> Session<T, W> {
         self.identity.is_some()
     }
 
-    /// Returns whether all `targets` (servers or addresses) were dialled equally often since the
-    /// last stable connection. That is also true before the first dial.
+    /// Returns whether the next dial begins a round over `targets` servers or addresses.
     pub(super) fn is_round_over(&self, targets: usize) -> bool {
-        self.dials as usize % targets.max(1) == 0
+        self.dials_since_stable as usize % targets.max(1) == 0
     }
 
     /// Returns the time left to reconnect. `None` if there is no session, or its timeout has
@@ -81,13 +78,12 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     pub(in crate::session) fn backoff(&mut self) -> Duration {
-        self.backoff_among(self.rotation.len())
+        self.backoff_in_round_of(self.rotation.len())
     }
 
-    /// Returns how long to wait before the next dial, in a round of `targets` dials. A host name
-    /// with several addresses can make a round longer than the server list.
-    pub(super) fn backoff_among(&mut self, targets: usize) -> Duration {
-        let mut delay = self.config.backoff.delay(self.dials, targets, &mut self.rng);
+    /// Returns how long to wait before the next dial. `targets` counts servers or addresses.
+    pub(super) fn backoff_in_round_of(&mut self, targets: usize) -> Duration {
+        let mut delay = self.config.backoff.delay(self.dials_since_stable, targets, &mut self.rng);
         if self.closing.is_some() {
             delay = time_left::cap_with_jitter(delay, self.config.close_wait() / ATTEMPTS_TO_CLOSE, &mut self.rng);
         }

@@ -28,41 +28,27 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn drop_link(&mut self, cause: DisconnectReason) {
         let Some((_, server)) = self.phase.link() else { return };
         let server = server.clone();
-        let closed_during_handshake = self.is_handshake_closed_by_peer(&cause);
-
-        // These calls read the link's phase, so they precede `go_offline`, which replaces it.
-        #[cfg(feature = "recipes")]
-        self.track_late_writes(&cause);
-        self.reset_backoff_if_stable(&cause);
-        self.record_silence(&cause);
-        self.record_link_end(&cause);
-        // A local session (`localSessionsEnabled`) exists on only one server. So if another server
-        // reports an expiry, the client dials its last server once more. If that dial has just
-        // failed, the client accepts the expiry.
-        let is_expiry_final = self.has_return_to_last_server_failed(&cause);
-        self.update_last_server(&cause);
-
         let left_on_purpose = cause == DisconnectReason::Left;
+
+        // These steps read the link's phase, which `go_offline` replaces.
+        let is_handshake_closed = self.is_handshake_closed_by_peer(&cause);
+        let is_expiry_confirmed = self.is_expiry_confirmed_by(&cause);
+        self.record_disconnect(&cause);
         let backoff = self.backoff_after(&cause);
-        // `None` skips the back-off, and dials when the driver next reports the time. Dialling here
-        // could use a stale `self.now`, because calls such as `set_servers` pass no `now`.
-        let redial_at = if left_on_purpose { None } else { Some(self.now + backoff) };
-        self.go_offline(redial_at, &server, cause);
+
+        // A deliberate move needs no back-off. But it dials only when the driver next passes in the
+        // time, because calls such as `set_servers` leave `self.now` stale.
+        let backoff_until = if left_on_purpose { None } else { Some(self.now + backoff) };
+        self.go_offline(backoff_until, &server, cause);
 
         if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
         }
-        if is_expiry_final {
+        // One server has reported an expiry, and the only one that could refute it has failed.
+        if is_expiry_confirmed {
             return self.end(End::Expired);
         }
-
-        // A server closes the handshake if it has no quorum, or an older zxid than the session. If
-        // that keeps happening, the client asks why on an extra connection, a *probe*.
-        if closed_during_handshake {
-            self.record_closed_handshake(server);
-        } else {
-            self.closed_handshakes = None;
-        }
+        self.update_closed_handshakes(server, is_handshake_closed);
         if !left_on_purpose {
             self.dial_or_probe(backoff);
         }
@@ -73,62 +59,34 @@ impl<T, W: Clone> Session<T, W> {
         awaits_connect_response && matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_))
     }
 
-    fn dial_or_probe(&mut self, backoff: Duration) {
-        if backoff.is_zero() {
-            self.dial();
-        } else {
-            // Use the back-off to diagnose the outage: ask a server whether it has a leader.
-            self.probe_server_status();
-        }
+    fn record_disconnect(&mut self, cause: &DisconnectReason) {
+        #[cfg(feature = "recipes")]
+        self.track_late_writes(cause);
+        self.reset_backoff_if_stable(cause);
+        self.record_silence(cause);
+        self.record_link_end(cause);
+        self.update_last_server(cause);
+        self.record_failed_round(cause);
     }
 
-    /// A closing session normally ends with its link. It reconnects if it has left the link on
-    /// purpose with requests still queued, or if it may have ephemeral nodes or unanswered writes.
-    fn is_done_closing(&self, left_on_purpose: bool) -> bool {
-        let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
-        self.closing.is_some() && !has_more_to_send && !self.has_ephemerals_or_writes_at_stake()
-    }
-
-    /// Returns the delay before the next dial. Also records whether all servers have now failed,
-    /// which ends a fail-fast connect.
-    fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
-        // `rotation` is the server list. A host name in it may stand for several addresses.
-        let dials_per_round = self.rotation.len().max(self.phase.address_count());
-        if *cause != DisconnectReason::Left && self.dials as usize >= dials_per_round {
-            self.has_failed_round = true;
-        }
-        // Each handshake renews the session, even if the SASL login then fails. If logins keep
-        // failing, a long back-off lets the session expire, which frees its locks.
-        self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_among(dials_per_round))
-    }
-
-    /// The back-off grows with `dials`, the number of dials since the last stable link. A protocol
-    /// violation may recur on each link, so it never resets the back-off.
+    /// A protocol violation may recur on each link, so it never resets the back-off.
     fn reset_backoff_if_stable(&mut self, cause: &DisconnectReason) {
         let Phase::Ready(ready) = &self.phase else { return };
         let was_stable = ready.has_replied && self.now.saturating_since(ready.since) >= STABLE_LINK_AGE;
         if was_stable && !matches!(cause, DisconnectReason::Violation(_)) {
-            self.dials = 0;
+            self.dials_since_stable = 0;
         }
     }
 
-    fn go_offline(&mut self, until: Option<Instant>, server: &Server, cause: DisconnectReason) {
-        let old = self.enter(Phase::Offline { until });
-        if let Phase::Ready(ready) = old {
-            self.stats.links_lost += 1;
-            self.stats.note_outage_start(self.now);
-            // Remember which operations this server supports.
-            self.capabilities.note(&ready.server, ready.learnt(), self.now);
-            self.suspend(*ready, cause);
-        } else {
-            // An unreachable server may come back with a newer release.
-            self.capabilities.forget(server);
-            self.stats.links_failed += 1;
-            // Dials can fail indefinitely, so these events must not pile up.
-            if self.events.len() < self.config.limits.events {
-                self.events.push_back(Event::LinkFailed { server: server.clone(), cause });
-            }
-        }
+    /// Records whether the server has timed out, and at which stage of connecting (`stalled_at`).
+    /// Silent servers get a smaller share of the time that is left for reconnecting.
+    fn record_silence(&mut self, cause: &DisconnectReason) {
+        let is_silent = *cause == DisconnectReason::Silence;
+        self.stalled_at = if is_silent { self.phase.stage() } else { None };
+        // An attempt that ends before its deadline only moves on to the next address of the same
+        // name. That does not mark the server as silent.
+        let only_skips_address = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
+        self.rotation.note_silence(is_silent && !only_skips_address);
     }
 
     /// Records how the link ends, for [`last_loss`](Self::last_loss).
@@ -146,7 +104,7 @@ impl<T, W: Clone> Session<T, W> {
                 server_count: self.rotation.len(),
                 // `history` fills in the rest as it learns more.
                 delivery: None,
-                is_server_silent: false,
+                is_acked_but_unanswered: false,
                 is_outage_over: false,
             });
         } else if let Some(attempt) = self.phase.attempt() {
@@ -155,15 +113,40 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records whether the server has timed out, and at which stage of connecting (`stalled_at`).
-    /// Silent servers get a smaller share of the time that is left for reconnecting.
-    fn record_silence(&mut self, cause: &DisconnectReason) {
-        let is_silent = *cause == DisconnectReason::Silence;
-        self.stalled_at = if is_silent { self.phase.stage() } else { None };
-        // An attempt that ends before its deadline only moves on to the next address of the same
-        // name. That does not mark the server as silent.
-        let only_skips_address = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
-        self.rotation.note_silence(is_silent && !only_skips_address);
+    /// Records whether all servers have now failed, which ends a fail-fast connect.
+    fn record_failed_round(&mut self, cause: &DisconnectReason) {
+        if *cause != DisconnectReason::Left && self.dials_since_stable as usize >= self.dials_per_round() {
+            self.has_failed_round = true;
+        }
+    }
+
+    /// A host name in the server list (`rotation`) may stand for several addresses.
+    fn dials_per_round(&self) -> usize {
+        self.rotation.len().max(self.phase.address_count())
+    }
+
+    /// Returns the delay before the next dial. Also records a failed login.
+    fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
+        self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_in_round_of(self.dials_per_round()))
+    }
+
+    fn go_offline(&mut self, backoff_until: Option<Instant>, server: &Server, cause: DisconnectReason) {
+        let old = self.enter(Phase::Offline { backoff_until });
+        if let Phase::Ready(ready) = old {
+            self.stats.links_lost += 1;
+            self.stats.note_outage_start(self.now);
+            // Remember which operations this server supports.
+            self.capabilities.note(&ready.server, ready.learnt(), self.now);
+            self.suspend(*ready, cause);
+        } else {
+            // An unreachable server may come back with a newer release.
+            self.capabilities.forget(server);
+            self.stats.links_failed += 1;
+            // Dials can fail indefinitely, so these events must not pile up.
+            if self.events.len() < self.config.limits.events {
+                self.events.push_back(Event::LinkFailed { server: server.clone(), cause });
+            }
+        }
     }
 
     fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
@@ -189,6 +172,32 @@ impl<T, W: Clone> Session<T, W> {
         self.liveness.handle_disconnected(self.now, lapse);
         let valid_until = self.valid_until().unwrap_or(self.now);
         self.set_state(State::Suspended { cause, valid_until });
+    }
+
+    /// A closing session normally ends with its link. It reconnects if it has left the link on
+    /// purpose with requests still queued, or if it may have ephemeral nodes or unanswered writes.
+    fn is_done_closing(&self, left_on_purpose: bool) -> bool {
+        let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
+        self.closing.is_some() && !has_more_to_send && !self.has_ephemerals_or_writes_at_stake()
+    }
+
+    /// A server closes the handshake if it has no quorum, or an older zxid than the session. If
+    /// that keeps happening, the client asks why on an extra connection, a *probe*.
+    fn update_closed_handshakes(&mut self, server: Server, is_handshake_closed: bool) {
+        if is_handshake_closed {
+            self.record_closed_handshake(server);
+        } else {
+            self.closed_handshakes = None;
+        }
+    }
+
+    fn dial_or_probe(&mut self, backoff: Duration) {
+        if backoff.is_zero() {
+            self.dial();
+        } else {
+            // Use the back-off to diagnose the outage: ask a server whether it has a leader.
+            self.probe_server_status();
+        }
     }
 
     /// Leaves the link for another server. An established link is only marked here: `leave_if_idle`

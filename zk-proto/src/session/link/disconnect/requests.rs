@@ -21,13 +21,11 @@ impl<T, W: Clone> Session<T, W> {
     /// the queued requests that concern only this link, or may depend on a lost write.
     pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
         let refused_ops = ready.refused_ops;
-        // A read that was in flight during many disconnects probably causes them, and so fails. But
-        // a link that never replied may have been broken from the start, so the read is resent.
-        let has_replied = ready.has_replied;
-        let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_replied);
+        let has_link_replied = ready.has_replied;
+        let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_link_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // A request without the caller's `resend` option is here only because it had no effect. So
-        // it counts as never sent.
+        // A request without the `resend` option is in `to_resend` only if it had no effect. So it
+        // counts as never sent.
         to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
 
         let first_to_fail = self.first_write_to_fail(&lost);
@@ -36,20 +34,20 @@ impl<T, W: Clone> Session<T, W> {
         // Each request returns to its original position, and keeps its time limit.
         to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
         for entry in lost.into_iter().chain(unsendable) {
-            let error = entry.lost_repeatedly_error(has_replied).unwrap_or(RequestError::Lost);
+            let error = entry.lost_repeatedly_error(has_link_replied).unwrap_or(RequestError::Lost);
             self.fail_entry(entry, error);
         }
     }
 
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// Suppose that the program pipelines creates of `/a` and `/a/b`, and the first is lost. The
-    /// second must not be sent without it. So the result is the id of the program's oldest lost or
-    /// queued write. Writes that allow a resend are exempt.
+    /// That is the oldest lost or queued write that the program has made itself
+    /// (`WriteKind::Program`), and not through a recipe. Writes that allow a resend are exempt.
     ///
-    /// A recipe awaits a write before it relies on it, so its writes before that id can still be
-    /// sent. Its writes after that id fail: the program may have called a queue's `put` to announce
-    /// `/a`.
+    /// * The program may pipeline creates of `/a` and `/a/b`. If the first fails, the second must
+    ///   fail too. So must a later write of a recipe, such as a queue's `put` that announces `/a`.
+    /// * Recipes' writes before that id can still be sent: a recipe awaits a write before it relies
+    ///   on it.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -79,12 +77,15 @@ impl<T, W: Clone> Session<T, W> {
 
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
-fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bool) -> bool {
+fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, has_link_replied: bool) -> bool {
     // A request without a caller was either abandoned, or made by the session for this link. A
-    // prioritized request cannot return to its place in the send queue: that queue is sorted by id,
-    // and the request gave up its id to overtake others.
+    // prioritized one has no id of its own, and so no place in the queue, which is sorted by id.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
-    if !can_requeue || entry.lost_repeatedly_error(server_has_replied).is_some() {
+    if !can_requeue {
+        return false;
+    }
+    // A request that was in flight during many disconnects probably causes them.
+    if entry.lost_repeatedly_error(has_link_replied).is_some() {
         return false;
     }
     if entry.resend {
@@ -95,9 +96,8 @@ fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, server_has_replied: bo
     // cannot have been applied, and those that only set a watch.
     let closed_after_refusal = refused_ops != OpSet::EMPTY;
     let is_harmless = refused_ops.contains(entry.op) || entry.watch().is_some();
-    // A sent frame is kept only if the send queue foresaw a resend: see `must_keep_frame`.
-    let still_has_bytes = entry.keeps_frame();
-    closed_after_refusal && is_harmless && still_has_bytes
+    // A resend needs the request's bytes, which are often freed once they are sent.
+    closed_after_refusal && is_harmless && entry.keeps_frame()
 }
 
 /// Returns whether a queued request fails too.

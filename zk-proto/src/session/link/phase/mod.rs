@@ -9,13 +9,13 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use super::timing;
+use super::{handshake::Identity, timing};
 use crate::{
     Instant, LinkId, Server, Stage,
     sasl::Mechanism,
     session::{
         error::End,
-        liveness::ProofRule,
+        liveness::ConfirmedBy,
         requests::entry::{Entry, RequestId},
     },
 };
@@ -23,9 +23,9 @@ pub(in crate::session) use ready::{Ready, SendState};
 
 /// The phase of the link. The larger fields are boxed to keep the session small.
 pub(in crate::session) enum Phase<T> {
-    /// There is no link until this time. `None` means that the session dials without delay.
+    /// There is no link. The session dials after its back-off, or without delay if it has none.
     Offline {
-        until: Option<Instant>,
+        backoff_until: Option<Instant>,
     },
     /// The byte stream is being opened.
     Dialing(Box<ConnectAttempt>),
@@ -36,13 +36,13 @@ pub(in crate::session) enum Phase<T> {
     },
     Sasl {
         attempt: Box<ConnectAttempt>,
-        outcome: Accepted,
+        handshake: Accepted,
         exchange: Box<Exchange>,
     },
     /// Credentials are being presented: how many were sent, and how many accepted.
     Auth {
         attempt: Box<ConnectAttempt>,
-        outcome: Accepted,
+        handshake: Accepted,
         sent: usize,
         accepted: usize,
     },
@@ -79,7 +79,7 @@ impl ConnectAttempt {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::session) struct Accepted {
     /// When the connect request was sent.
-    pub(crate) sent: Instant,
+    pub(crate) sent_at: Instant,
     pub(crate) read_only: bool,
     pub(crate) resumed: bool,
     /// Whether the response lacked the read-only flag. The server is then another implementation,
@@ -88,16 +88,15 @@ pub(in crate::session) struct Accepted {
 }
 
 impl Accepted {
-    /// Returns which replies prove that the session is alive. `is_resumable` means that the quorum
-    /// knows the session, and so can expire it. A read-only server would not notice that, so its
-    /// replies prove nothing about such a session.
-    pub(super) fn proof_rule(&self, is_resumable: bool) -> ProofRule {
+    /// Returns which replies on this link confirm that the session is alive.
+    pub(super) fn session_confirmed_by(&self, identity: &Identity) -> ConfirmedBy {
         match self {
-            Self { read_only: true, .. } if is_resumable => ProofRule::ReadOnly,
-            Self { read_only: true, .. } => ProofRule::Local,
+            // The quorum knows the session, and could expire it without this server noticing.
+            Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::NoReply,
+            Self { read_only: true, .. } => ConfirmedBy::LocalReply,
             // A Keeper follower answers reads without telling its leader.
-            Self { is_keeper_like: true, .. } => ProofRule::PingsAndWrites,
-            Self { .. } => ProofRule::Replies,
+            Self { is_keeper_like: true, .. } => ConfirmedBy::PingOrWrite,
+            Self { .. } => ConfirmedBy::AnyReply,
         }
     }
 }

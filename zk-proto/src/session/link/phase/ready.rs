@@ -52,8 +52,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) auths_in_flight: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
-    /// Whether nothing more is sent until all that is in flight has been answered. Set when the
-    /// server throttles a `setWatches`. This pause can outlast `PausedForBackoff`.
+    /// A throttled `setWatches` sets both this and `SendState::PausedForBackoff`. Sending resumes
+    /// only when nothing is in flight any more, and the back-off is over.
     pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
 
@@ -102,7 +102,7 @@ pub(in crate::session) struct Ready<T> {
 impl<T> Ready<T> {
     pub(crate) fn new(
         attempt: ConnectAttempt,
-        outcome: Accepted,
+        handshake: Accepted,
         learnt: Capabilities,
         replay_zxid: Zxid,
         now: Instant,
@@ -112,7 +112,7 @@ impl<T> Ready<T> {
             server: attempt.server,
             since: now,
             in_flight: VecDeque::new(),
-            window: Window::new(outcome.sent, now),
+            window: Window::new(handshake.sent_at, now),
             auths_in_flight: VecDeque::new(),
             replay: Some(Box::new(Replay::of_all())),
             throttled_replay: None,
@@ -128,12 +128,12 @@ impl<T> Ready<T> {
             refused_ops: OpSet::EMPTY,
             // With ZooKeeper, only trying an operation shows whether it is supported. Until then,
             // it is `unproven`. ClickHouse Keeper lists its features instead.
-            gate: Gate::new(if outcome.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
+            gate: Gate::new(if handshake.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
             bundles_reads: true,
             pause_until_drained: false,
-            send_state: if outcome.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
+            send_state: if handshake.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
             has_replied: false,
-            writable_search: outcome.read_only.then(|| Box::new(Search::for_writable(now))),
+            writable_search: handshake.read_only.then(|| Box::new(Search::for_writable(now))),
             preferred_search: None,
         }
     }
@@ -160,9 +160,8 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // A request that was sent ahead of older ones (`is_prioritized`) borrows the id of the
-        // entry before it, to keep the queue sorted. So its id can match although it is a different
-        // request.
+        // To keep the queue sorted, a prioritized request borrows the id of the entry before it. So
+        // the id's owner comes first. Once the owner is answered, the borrower must not match.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
     }
 

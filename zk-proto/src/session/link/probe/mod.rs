@@ -52,7 +52,7 @@ impl Question {
 pub(in crate::session) enum Answer {
     Writable,
     /// The server serves clients, and this is its last transaction.
-    Serving(Zxid),
+    LastZxid(Zxid),
     /// Why the server closes connections, as far as its answer shows.
     ServerStatus(ServerStatus),
     /// Another answer, or none.
@@ -138,7 +138,7 @@ fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
         // A read-only server may be far behind the quorum.
         (_, Some("read-only")) => Some(Answer::Inconclusive),
         (Some(zxid), Some(_)) => {
-            Some(i64::from_str_radix(zxid, 16).map_or(Answer::Inconclusive, |zxid| Answer::Serving(Zxid(zxid))))
+            Some(i64::from_str_radix(zxid, 16).map_or(Answer::Inconclusive, |zxid| Answer::LastZxid(Zxid(zxid))))
         }
         _ if input.len() > MAX_ANSWER_BYTES => Some(Answer::Inconclusive),
         _ => None,
@@ -158,25 +158,19 @@ impl<T, W: Clone> Session<T, W> {
         if probe.question == Question::IsServing {
             return;
         }
+        // A probe can outlast the phase in which it began, so the current phase decides.
         let is_connected = matches!(self.phase, Phase::Ready(_));
         let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
         match answer {
-            // The search for a writable server has found one.
             Answer::Writable => self.move_to_probed(&probe.server),
             // This server would refuse the session, so no search may move there. If all servers are
             // behind, the session ends.
-            Answer::Serving(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
+            Answer::LastZxid(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
             // A preferred server is available and up to date.
-            Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // All servers kept closing handshakes, so the session suspected that they are behind.
-            // This probe does not confirm that, so forget those handshakes.
-            Answer::Serving(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
-            Answer::Serving(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
+            Answer::LastZxid(_) if seeks_preferred => self.move_to_probed(&probe.server),
+            // The probe has not shown that all servers are behind, so restart the count.
+            Answer::LastZxid(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
+            Answer::LastZxid(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }
-    }
-
-    /// Returns the number of dials in a round, which tries each server once.
-    fn round_len(&self) -> u32 {
-        u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1)
     }
 }

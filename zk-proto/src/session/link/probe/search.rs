@@ -77,21 +77,16 @@ impl<T, W: Clone> Session<T, W> {
     /// from expiring the session. A writable server must be found before that. There is no hurry if
     /// only the read-only server knows the session (`!is_resumable`).
     fn max_probe_pause(&self) -> Duration {
-        let other_servers = match self.rotation.servers_per_name() {
-            1 => self.rotation.len() - 1,
-            // The list is a single name with several addresses. The session does not know which one
-            // it is connected to, so it asks all of them.
-            addresses => addresses,
-        };
+        let other_servers = self.rotation.writable_probe_targets();
         let Some(identity) = &self.identity else { return Duration::MAX };
         if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
-        // The expiry counts from the last contact with the quorum, not from a disconnect. If no
-        // contact was ever confirmed, assume the earliest time, the clock's origin.
+        // This link does not keep the session alive, so pass the last confirmation as the start of
+        // the outage too. If there was none, assume the earliest time, the clock's origin.
         let last_confirmed = self.liveness.confirmed();
-        let lost_quorum_at = last_confirmed.unwrap_or_default();
-        match TimeLeft::new(identity.timeout, last_confirmed, lost_quorum_at, self.now) {
+        let outage_start = last_confirmed.unwrap_or_default();
+        match TimeLeft::new(identity.timeout, last_confirmed, outage_start, self.now) {
             Some(time_to_expiry) => time_to_expiry.max_probe_pause(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.

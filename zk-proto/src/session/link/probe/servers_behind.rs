@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Probes begin after this many rounds (one dial of each host name) with only closed handshakes.
-const MIN_ROUNDS: u32 = 3;
+const MIN_ROUNDS: usize = 3;
 
 /// Counts consecutive connections that servers closed without answering the handshake.
 #[derive(Debug)]
@@ -31,13 +31,12 @@ impl<T, W: Clone> Session<T, W> {
             return;
         }
         let now = self.now;
-        let round_len = self.round_len();
         let closed = self
             .closed_handshakes
             .get_or_insert_with(|| Box::new(ClosedHandshakes { count: 0, since: now, behind: Vec::new() }));
         closed.count += 1;
 
-        let rounds = closed.count / round_len;
+        let rounds = closed.count as usize / self.rotation.len();
         // One host name can stand for several servers. So compare the name and port, and also the
         // index of the address that was dialled.
         let address_count = self.rotation.servers_per_name();

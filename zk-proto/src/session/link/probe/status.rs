@@ -22,16 +22,19 @@ impl<T, W: Clone> Session<T, W> {
         self.start_probe(server, Question::IsServing);
     }
 
+    pub(in crate::session) fn reset_status_probes(&mut self) {
+        self.status_probes = 0;
+    }
+
     /// Returns whether to ask again despite `MAX_STATUS_PROBES`: after 4, 8, 16, … rounds.
     ///
     /// The answer can change. A server that had no leader may come back *behind*, with an older
     /// zxid than the session's, and so keep closing connections.
     fn is_status_recheck_due(&self) -> bool {
-        // This is `rotation.len()`, but never zero.
-        let servers = self.round_len();
+        let servers = self.rotation.len();
         // If all servers close their handshakes, `record_closed_handshake` already probes them.
-        let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count >= servers);
-        let rounds = self.dials / servers;
+        let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count as usize >= servers);
+        let rounds = self.dials_since_stable as usize / servers;
         // No server can be behind a session that has seen no transaction.
         let has_seen_transaction = self.last_zxid.0 > 0;
         has_seen_transaction && !have_all_closed && rounds > 2 && rounds.is_power_of_two()
@@ -42,13 +45,13 @@ impl<T, W: Clone> Session<T, W> {
         let status = match answer {
             Answer::ServerStatus(status) => status,
             // The session is connected, so there is no outage for this answer to explain.
-            Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => return,
-            Answer::Serving(zxid) if zxid < self.last_zxid => ServerStatus::Behind,
-            Answer::Serving(_) => ServerStatus::Serving,
+            Answer::LastZxid(_) if matches!(self.phase, Phase::Ready(_)) => return,
+            Answer::LastZxid(zxid) if zxid < self.last_zxid => ServerStatus::Behind,
+            Answer::LastZxid(_) => ServerStatus::Serving,
             // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
-        // One answer is enough, so only rechecks may follow.
+        // One answer is enough, so give up the remaining probes. Rechecks may still follow.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }

@@ -6,7 +6,8 @@
 //!
 //! *Guards*, such as held locks, expire before the session does, and can shorten attempts further.
 //!
-//! The `MIN_*` and `MAX_*` bounds are fractions of the session timeout, `self.timeout`.
+//! The imported bounds are between 1/40 and 1/4 of the session timeout. The minimums take over as
+//! the time runs out.
 
 use core::time::Duration;
 
@@ -28,25 +29,25 @@ impl TimeLeft {
     /// Returns how long an attempt may take, so that time is left for the other servers.
     /// `last_connect_time` is how long the last link took to become ready.
     pub(crate) fn attempt_timeout(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
-        // On a slow network, a limit below the usual connect time would fail every attempt. So
-        // allow twice that time, but cap it: one slow handshake must not use up the session's time.
-        let slow_connect = last_connect_time * 2;
-        let slow_network_minimum = slow_connect.min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
-        let for_session = if candidate.servers == 1 {
-            self.share_of_only_server(slow_network_minimum)
-        } else {
-            self.share_among_servers(candidate).max(slow_network_minimum).max(SHORTEST_ATTEMPT)
-        };
-        let Some(limit) = self.attempt_limit_for_guards(candidate) else { return for_session };
-        // `slow_connect` needs no cap here, because the result never exceeds `for_session`.
-        let for_guards = limit.max(slow_connect).max(SHORTEST_ATTEMPT);
+        // On a slow network, a limit below the usual connect time would fail every attempt.
+        let needed_to_connect = last_connect_time * 2;
+        let for_session = self.timeout_for_session(candidate, needed_to_connect);
+        let Some(for_guards) = self.timeout_for_guards(candidate, needed_to_connect) else { return for_session };
         for_session.min(for_guards)
+    }
+
+    fn timeout_for_session(&self, candidate: Candidate, needed_to_connect: Duration) -> Duration {
+        // One slow handshake must not make later attempts use up the session's time.
+        let needed_to_connect = needed_to_connect.min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
+        if candidate.servers == 1 {
+            return self.share_of_only_server(needed_to_connect);
+        }
+        self.share_among_servers(candidate).max(needed_to_connect).max(SHORTEST_ATTEMPT)
     }
 
     fn share_among_servers(&self, candidate: Candidate) -> Duration {
         let Candidate { is_silent, silent_servers, servers } = candidate;
-        // `budget()` is the session's remaining time, `self.left`, minus a safety reserve. Servers
-        // expire a session up to a tick late, so attempts get some time even with no budget left.
+        // Servers expire a session up to a tick late, so attempts get some time even at the end.
         let budget = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one to retry.
         let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
@@ -58,27 +59,24 @@ impl TimeLeft {
     /// The only server gets one long attempt, in case it is slow. That attempt leaves time for
     /// three short retries. This margin also covers a difference between the clocks of client and
     /// server.
-    fn share_of_only_server(&self, slow_network_minimum: Duration) -> Duration {
-        let short_attempt = MIN_ATTEMPT.of(self.timeout).max(slow_network_minimum);
-        // A session taken over from another process may expire much sooner than `self.left` says.
-        // For any other session, `longest` is unlimited.
-        let longest = self.cap_if_taken_over(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
-        self.left.saturating_sub(short_attempt * 3).max(short_attempt).min(longest)
+    fn share_of_only_server(&self, needed_to_connect: Duration) -> Duration {
+        let retry = MIN_ATTEMPT.of(self.timeout).max(needed_to_connect);
+        let share = self.left.saturating_sub(retry * 3).max(retry);
+        self.cap_if_taken_over(share, MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER)
     }
 
     /// Shortens an attempt only if the saved time has a better use: a second dial of the only
     /// server, or a dial of a server that is not silent. Otherwise a slow server is worth the wait.
-    fn attempt_limit_for_guards(&self, candidate: Candidate) -> Option<Duration> {
-        let guards_left = self.guards_left?;
-        if candidate.servers == 1 {
-            let limit = guards_left.saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout));
-            return Some(limit.max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
-        }
-        if candidate.is_silent && candidate.silent_servers < candidate.servers {
-            // An equal share of the guards' time, so that the other servers get their turn.
-            let limit = guards_left / divisor(candidate.servers);
-            return Some(limit.max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)));
-        }
-        None
+    fn timeout_for_guards(&self, candidate: Candidate, needed_to_connect: Duration) -> Option<Duration> {
+        let left = self.guard_time_left?;
+        let share = if candidate.servers == 1 {
+            left.saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout))
+                .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
+        } else if candidate.is_silent && candidate.silent_servers < candidate.servers {
+            (left / divisor(candidate.servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
+        } else {
+            return None;
+        };
+        Some(share.max(needed_to_connect).max(SHORTEST_ATTEMPT))
     }
 }

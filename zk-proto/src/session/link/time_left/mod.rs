@@ -2,8 +2,8 @@
 //!
 //! A server expires a session one timeout after it last heard from the client. The less time is
 //! left, the faster the client dials: with 6 s left, it aims at a *round* (one dial of each server)
-//! about every 3 s. Guards, such as held locks, expire before the session does, and so
-//! shorten these times further.
+//! about every 3 s. Guards, such as held locks, expire before the session does, and so shorten
+//! these times further.
 //!
 //! [`timeout_fractions`](super::timeout_fractions) explains the bounds, and has a worked example.
 
@@ -27,6 +27,9 @@ const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 /// The shortest back-off between dials, so that a long server list does not keep the client busy.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 
+/// The pause between probes also limits each probe, so it must allow for a connect.
+const SHORTEST_PROBE_PAUSE: Duration = SHORTEST_ATTEMPT;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct TimeLeft {
     timeout: Duration,
@@ -34,8 +37,8 @@ pub(in crate::session) struct TimeLeft {
     left: Duration,
     /// Whether the client resumes another process's session, whose last contact is unknown.
     is_taken_over: bool,
-    /// How long guards last, if there are any.
-    guards_left: Option<Duration>,
+    /// `None` without guards.
+    guard_time_left: Option<Duration>,
 }
 
 /// A round over all servers, or over all addresses if there is one server name.
@@ -50,29 +53,29 @@ pub(in crate::session) enum Round {
 impl TimeLeft {
     /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
     ///
-    /// A server last heard from the client at `last_confirmed` or later, but not after `lost_at`,
-    /// when the link was lost. `last_confirmed` is `None` for a session that was taken over.
+    /// A server last heard from the client at `last_confirmed` or later, but not after
+    /// `outage_start`. `last_confirmed` is `None` for a session that was taken over.
     pub(crate) fn new(
         timeout: Duration,
         last_confirmed: Option<Instant>,
-        lost_at: Instant,
+        outage_start: Instant,
         now: Instant,
     ) -> Option<Self> {
         // Servers expire sessions only at the end of a tick, so up to one tick late.
-        if now >= lost_at + timeout + MAX_SERVER_TICK.of(timeout) {
+        if now >= outage_start + timeout + MAX_SERVER_TICK.of(timeout) {
             return None;
         }
-        let earliest_expiry = last_confirmed.unwrap_or(lost_at) + timeout;
+        let earliest_expiry = last_confirmed.unwrap_or(outage_start) + timeout;
         Some(Self {
             timeout,
             left: earliest_expiry.saturating_since(now),
             is_taken_over: last_confirmed.is_none(),
-            guards_left: None,
+            guard_time_left: None,
         })
     }
 
-    pub(crate) fn with_guards(self, guards_left: Option<Duration>) -> Self {
-        Self { guards_left, ..self }
+    pub(crate) fn with_guards(self, guard_time_left: Option<Duration>) -> Self {
+        Self { guard_time_left, ..self }
     }
 
     /// Returns the time that dials and back-offs share: the time left, minus a safety reserve.
@@ -95,25 +98,25 @@ impl TimeLeft {
     }
 
     /// Returns the longest time between two dials of the same server: half of the time left, so
-    /// that another round still fits.
+    /// that another round still fits. With a timeout of 10 s, it is at least 500 ms, or 250 ms with
+    /// guards.
     fn round_interval(&self) -> Duration {
-        let for_session = (self.budget() / 2)
-            .max(MIN_ROUND_INTERVAL.of(self.timeout))
-            .min(self.cap_if_taken_over(MAX_ROUND_INTERVAL_AFTER_TAKEOVER));
-        let Some(guards_left) = self.guards_left else { return for_session };
-        let for_guards = (guards_left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout));
+        let for_session = (self.budget() / 2).max(MIN_ROUND_INTERVAL.of(self.timeout));
+        let for_session = self.cap_if_taken_over(for_session, MAX_ROUND_INTERVAL_AFTER_TAKEOVER);
+        let Some(guard_time_left) = self.guard_time_left else { return for_session };
+        let for_guards = (guard_time_left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout));
         for_session.min(for_guards)
     }
 
     /// A session that was taken over may expire much sooner than `left` says.
-    fn cap_if_taken_over(&self, limit: Fraction) -> Duration {
-        if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
+    fn cap_if_taken_over(&self, duration: Duration, cap: Fraction) -> Duration {
+        if self.is_taken_over { duration.min(cap.of(self.timeout)) } else { duration }
     }
 
     /// Returns the longest pause between two probes while the client searches `servers` servers for
     /// a writable one, which can save the session.
     pub(super) fn max_probe_pause(&self, servers: usize) -> Duration {
-        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
+        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_PROBE_PAUSE)
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! An *attempt* (or dial) tries to connect to one server, and a *round* is one attempt at each. A
 //! server is *silent* if its last attempt got no answer. The client plans with a *budget*: the time
-//! left, minus a reserve of 1 s for clock differences and delayed replies.
+//! left, minus a reserve of 1 s for clock differences and delayed replies. The *interval* from one
+//! round's start to the next is half of the budget, so that there is still time for that round.
 //!
-//! Most limits are constants in `timeout_fractions`. Comments give their values for [`TIMEOUT`].
+//! Comments give the values of the constants in `timeout_fractions` for a [`TIMEOUT`] of 16 s.
 
 use super::*;
 
@@ -20,7 +21,7 @@ fn at(seconds: u64) -> Instant {
 
 /// A session that this process has created itself, and that has no guards, such as held locks.
 fn time_left(left_ms: u64) -> TimeLeft {
-    TimeLeft { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guards_left: None }
+    TimeLeft { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guard_time_left: None }
 }
 
 /// Asserts the back-off in milliseconds, for many seeds.
@@ -54,8 +55,7 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
     assert_eq!(left(128), None);
 }
 
-/// A new round must start within half of the budget, so that there is still time for it. After a
-/// round, the back-off is limited to the rest of that *interval*.
+/// After a round, the back-off is limited to the interval minus the time that the round took.
 #[test]
 fn the_next_round_starts_within_half_of_the_budget() {
     let round_took = |millis| Round::Over { took: Duration::from_millis(millis) };
@@ -96,19 +96,17 @@ fn an_ordinary_pause_that_is_short_enough_is_kept() {
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
     let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, FAST_CONNECT).as_millis();
-    let responsive = Candidate { is_silent: false, silent_servers: 0, servers: 3 };
-    let only_responsive = Candidate { silent_servers: 2, ..responsive };
-    let silent = Candidate { is_silent: true, ..only_responsive };
-    let one_of_many_silent = Candidate { is_silent: true, silent_servers: 100, servers: 101 };
+    let responsive = |silent_servers, servers| Candidate { is_silent: false, silent_servers, servers };
+    let silent = |silent_servers, servers| Candidate { is_silent: true, silent_servers, servers };
 
-    // With 13 s left, the budget is 12 s.
-    assert_eq!(attempt(13_000, responsive), 3_000, "one of four parts");
-    assert_eq!(attempt(13_000, only_responsive), 4_000, "one of three parts");
-    assert_eq!(attempt(13_000, silent), 2_000, "half of such a part");
+    // With 13 s left, the budget is 12 s. First none of three servers is silent, and then two.
+    assert_eq!(attempt(13_000, responsive(0, 3)), 3_000, "4 parts: 3 responsive + 1 retry");
+    assert_eq!(attempt(13_000, responsive(2, 3)), 4_000, "3 parts: 1 responsive + 1 silent + 1 retry");
+    assert_eq!(attempt(13_000, silent(2, 3)), 2_000, "the two silent servers split their part");
     // With no time left, the session may still be alive. So the client plans with 1,600 ms
     // (`MIN_ATTEMPT_BUDGET`), here divided by 3 parts and by 2 silent servers.
-    assert_eq!(attempt(0, silent), 266);
-    assert_eq!(attempt(0, one_of_many_silent), 50, "`SHORTEST_ATTEMPT`");
+    assert_eq!(attempt(0, silent(2, 3)), 266);
+    assert_eq!(attempt(0, silent(100, 101)), 50, "`SHORTEST_ATTEMPT`");
 }
 
 /// No other server needs time, so the only one gets a long attempt, in case it is slow. That
@@ -119,7 +117,7 @@ fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
         // An attempt at the only server gets at least 800 ms (`MIN_ATTEMPT`), even if it is silent.
-        // So three retries need 2,400 ms, which also serve as the reserve.
+        // So three retries need 2,400 ms. They replace the reserve: 12,000 - 2,400 = 9,600.
         assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
     }
 }
@@ -175,7 +173,7 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took_to_connect() {
     let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
     let attempt =
         |last_connect_time| time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis();
-    // The ordinary share is 200 ms: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
+    // A fast network gets 200 ms: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
     // The upper limit, `MAX_EXTENDED_ATTEMPT`, is 1,600 ms.
     assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
 }

@@ -6,9 +6,6 @@
 
 use super::*;
 
-const FIRST_ROUND: usize = 0;
-const FOURTH_ROUND: usize = 3;
-
 /// Returns default settings. The server list does not matter: `link_timeout` takes the count as an
 /// argument.
 fn config() -> Config {
@@ -39,7 +36,7 @@ fn each_server_gets_a_share_of_the_timeout_within_bounds() {
     for Case { timeout_secs, servers, expected_ms } in table {
         let expected = Duration::from_millis(expected_ms);
         assert_eq!(
-            link_timeout(&config(), seconds(timeout_secs), servers, FIRST_ROUND),
+            link_timeout(&config(), seconds(timeout_secs), servers, BASE_ROUND),
             expected,
             "{timeout_secs} s, {servers} servers"
         );
@@ -52,7 +49,7 @@ fn a_configured_limit_is_never_zero() {
     let config = Config { link_timeout: Some(Duration::ZERO), ..config() };
     let servers = 3;
     let timeout = Duration::from_secs(30);
-    assert_eq!(link_timeout(&config, timeout, servers, FIRST_ROUND), Duration::from_millis(1), "time must pass");
+    assert_eq!(link_timeout(&config, timeout, servers, BASE_ROUND), Duration::from_millis(1), "time must pass");
 }
 
 /// Successive rounds get 1, 2, 1 and 4 times a server's share, and then the pattern repeats. The
@@ -76,7 +73,7 @@ fn some_later_rounds_give_slow_servers_more_time() {
     let config = Config { link_timeout: Some(configured), ..config() };
     let servers = 3;
     assert_eq!(
-        link_timeout(&config, Duration::from_secs(10), servers, FOURTH_ROUND),
+        link_timeout(&config, Duration::from_secs(10), servers, LONGEST_ROUND),
         configured,
         "as it was asked for"
     );

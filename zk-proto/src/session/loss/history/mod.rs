@@ -121,7 +121,7 @@ impl History {
         // If a host has acknowledged every byte, on any of these connections, the network works. So
         // blame the server for the silence, unless a dial has found a host unreachable.
         if delivery.is_complete() && !facts.iter().any(is_unreachable_host) {
-            lost.is_server_silent = true;
+            lost.is_acked_but_unanswered = true;
         }
     }
 

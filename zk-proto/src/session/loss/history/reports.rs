@@ -79,7 +79,7 @@ impl History {
             timeout,
             server_count,
             delivery: None,
-            is_server_silent: false,
+            is_acked_but_unanswered: false,
             is_outage_over: false,
         };
         Some(diagnose(&log.facts, &placeholder, None, now))

@@ -25,7 +25,7 @@ use crate::{
 };
 
 pub(super) struct Outage<'a> {
-    lost: &'a LostLink,
+    lost_link: &'a LostLink,
     /// The failed dials, grouped by server and by how they failed.
     failures: Vec<FailedDials<'a>>,
     has_reconnected: bool,
@@ -41,10 +41,11 @@ impl<'a> Outage<'a> {
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
         // Ignore dials that the server has answered (`UnknownSession`) or the client has abandoned
         // (`Left`). They cannot explain the outage.
-        let is_failure = |dials: &FailedDials<'_>| !matches!(dials.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+        let is_relevant =
+            |failure: &FailedDials<'_>| !matches!(failure.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
-            lost,
-            failures: FailedDials::since(facts, lost).filter(is_failure).collect(),
+            lost_link: lost,
+            failures: FailedDials::since(facts, lost).filter(is_relevant).collect(),
             has_reconnected: end.is_none() && lost.is_outage_over,
             lasted: until.saturating_since(lost.at),
             initial_silence: match lost.reason {
@@ -81,8 +82,8 @@ impl<'a> Outage<'a> {
     /// Returns whether the client has reconnected, and only the lost server's dials have failed.
     /// Those say nothing about the ensemble, unless that server is its only one.
     fn is_limited_to_lost_server(&self) -> bool {
-        let no_other_failed = self.failures.iter().all(|dials| dials.server.same_place(&self.lost.server));
-        self.has_reconnected && no_other_failed && self.lost.server_count > 1
+        let no_other_failed = self.failures.iter().all(|failure| failure.server.same_place(&self.lost_link.server));
+        self.has_reconnected && no_other_failed && self.lost_link.server_count > 1
     }
 
     /// Returns whether waiting for answers took more than half of the outage. If dials fail at
@@ -95,7 +96,7 @@ impl<'a> Outage<'a> {
 
     /// Considers only the lost connection, and dials of the same server.
     fn blame_lost_connection(&self) -> Verdict {
-        let lost = self.lost;
+        let lost = self.lost_link;
         let server = lost.server.clone();
         let silent = lost.at.saturating_since(lost.last_heard);
         let Classified { obstacle, is_proven } = obstacle::of_connection(&server, &lost.reason);
@@ -119,37 +120,37 @@ impl<'a> Outage<'a> {
     /// `delivery` has TCP's counters for the lost connection, if they are known.
     fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
         let accepts_connections =
-            self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|dials| dials.server.same_place(&server));
+            self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|failure| failure.server.same_place(&server));
         if self.has_lost_packets() && !accepts_connections {
             return Verdict::certain(LossCause::ServerUnreachable { server, silent });
         }
-        let has_acked_all = self.lost.delivery.is_some_and(|delivery| delivery.is_complete());
+        let has_acked_all = self.lost_link.delivery.is_some_and(|delivery| delivery.is_complete());
         Verdict { cause: LossCause::ServerSilent { server, silent }, is_certain: accepts_connections || has_acked_all }
     }
 
     /// Returns whether TCP failed to deliver bytes on the lost connection.
     fn has_lost_packets(&self) -> bool {
-        self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off())
+        self.lost_link.delivery.is_some_and(|delivery| delivery.is_cut_off())
     }
 
     fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedDials<'a>> {
-        self.failures.iter().filter(move |dials| dials.obstacle == obstacle)
+        self.failures.iter().filter(move |failure| failure.obstacle == obstacle)
     }
 
     fn any_failed_with(&self, obstacle: Obstacle) -> bool {
-        self.failures.iter().any(|dials| dials.obstacle == obstacle)
+        self.failures.iter().any(|failure| failure.obstacle == obstacle)
     }
 
-    fn all_dials_prove(&self, obstacle: Obstacle) -> bool {
-        self.failures.iter().all(|dials| dials.obstacle == obstacle && dials.is_proven)
+    fn all_failures_prove(&self, obstacle: Obstacle) -> bool {
+        self.failures.iter().all(|failure| failure.obstacle == obstacle && failure.is_proven)
     }
 
     fn has_tried_all_servers(&self) -> bool {
-        count_distinct(self.failures.iter().map(|dials| dials.server)) >= self.lost.server_count
+        count_distinct(self.failures.iter().map(|failure| failure.server)) >= self.lost_link.server_count
     }
 
     fn count(&self, obstacle: Obstacle) -> usize {
-        self.failed_with(obstacle).map(|dials| dials.times as usize).sum()
+        self.failed_with(obstacle).map(|failure| failure.times as usize).sum()
     }
 
     /// A server without a leader closes connections too.
@@ -158,12 +159,12 @@ impl<'a> Outage<'a> {
     }
 
     fn slow_time(&self) -> Duration {
-        let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
-        slow.map(|dials| dials.total_time).sum()
+        let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
+        slow.map(|failure| failure.total_time).sum()
     }
 
     fn unreachable_time(&self) -> Duration {
-        self.failed_with(Obstacle::Unreachable).map(|dials| dials.total_time).sum()
+        self.failed_with(Obstacle::Unreachable).map(|failure| failure.total_time).sum()
     }
 }
 

@@ -15,8 +15,8 @@ use crate::session::loss::{
 impl Outage<'_> {
     /// Applies if an explicit error, such as from TLS or DNS, is the most frequent failure.
     pub(super) fn blame_explicit_error(&self) -> Option<Verdict> {
-        let errors = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Error(_)));
-        let commonest = errors.max_by_key(|dials| self.count(dials.obstacle))?;
+        let errors = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Error(_)));
+        let commonest = errors.max_by_key(|failure| self.count(failure.obstacle))?;
         let Obstacle::Error(culprit) = commonest.obstacle else { return None };
         let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
         // Require two more errors than closes and refusals. Servers are dialled in turn, so a
@@ -31,7 +31,10 @@ impl Outage<'_> {
             return Some(self.blame_lost_connection());
         }
         // Certain only if every dial failed in this way, and none has another explanation.
-        Some(Verdict { cause: culprit.cause(commonest.server), is_certain: self.all_dials_prove(commonest.obstacle) })
+        Some(Verdict {
+            cause: culprit.cause(commonest.server),
+            is_certain: self.all_failures_prove(commonest.obstacle),
+        })
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
@@ -39,7 +42,7 @@ impl Outage<'_> {
         // from the leaderless survivor. A single close may only be from a shutdown, so require
         // about one per round: `closed >= refusals / server_count`.
         let closed = self.closed_count();
-        let closes_each_round = closed > 0 && closed * self.lost.server_count >= self.count(Obstacle::Refused);
+        let closes_each_round = closed > 0 && closed * self.lost_link.server_count >= self.count(Obstacle::Refused);
         if !closes_each_round {
             return None;
         }
@@ -48,7 +51,7 @@ impl Outage<'_> {
         }
         // Both verdicts below mean "no leader". `ElectionTooLong` adds that one was elected, but
         // too late for locks: by default, they are lost after three quarters of the timeout.
-        let has_outlasted_locks = self.lasted >= self.lost.timeout * 3 / 4;
+        let has_outlasted_locks = self.lasted >= self.lost_link.timeout * 3 / 4;
         // Never certain: servers that this client does not reach or list may have a leader.
         if self.has_reconnected && has_outlasted_locks {
             return Some(Verdict::likely(LossCause::ElectionTooLong { lasted: self.lasted }));
@@ -66,7 +69,7 @@ impl Outage<'_> {
             // A connection that has worked rules out wrong TLS settings. A single address may be a
             // balancer, or a standalone server, which needs no leader.
             let was_connected = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
-            return self.lost.server_count > 1 && was_connected;
+            return self.lost_link.server_count > 1 && was_connected;
         };
         match probe.status {
             ServerStatus::NoLeader => true,
@@ -76,7 +79,7 @@ impl Outage<'_> {
             // later close must have another cause.
             ServerStatus::Serving | ServerStatus::Behind => {
                 let mut closed = self.failed_with(Obstacle::Closed);
-                !closed.any(|dials| dials.server.same_place(probe.server) && dials.at > probe.at)
+                !closed.any(|failure| failure.server.same_place(probe.server) && failure.at > probe.at)
             }
         }
     }
@@ -85,20 +88,20 @@ impl Outage<'_> {
         if self.count(Obstacle::Refused) == 0 {
             return None;
         }
-        let servers_down = count_distinct(self.failed_with(Obstacle::Refused).map(|dials| dials.server));
-        if servers_down >= self.lost.server_count {
+        let servers_down = count_distinct(self.failed_with(Obstacle::Refused).map(|failure| failure.server));
+        if servers_down >= self.lost_link.server_count {
             return Some(Verdict {
                 cause: LossCause::ServersDown,
-                is_certain: self.all_dials_prove(Obstacle::Refused),
+                is_certain: self.all_failures_prove(Obstacle::Refused),
             });
         }
-        let is_majority_down = servers_down * 2 > self.lost.server_count;
+        let is_majority_down = servers_down * 2 > self.lost_link.server_count;
         // Blame the quorum only if the outage took a substantial part of the session timeout.
-        let is_brief = self.lasted < self.lost.timeout / 3;
+        let is_brief = self.lasted < self.lost_link.timeout / 3;
         if is_majority_down && !is_brief {
             return Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }));
         }
-        // Only some servers have refused. That explains the outage only if no other one worked.
+        // Only some servers have refused. A reconnect shows that one worked after all.
         if self.has_reconnected {
             return Some(self.blame_lost_connection());
         }

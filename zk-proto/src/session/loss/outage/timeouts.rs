@@ -1,13 +1,16 @@
 //! Diagnoses an outage in which dials got no answer.
 //!
-//! An outage begins with a lost connection (`lost`). Its cause depends on the stage in which the
-//! following dials timed out, which their [`Obstacle`] records:
+//! An outage begins with a lost connection. Its cause depends on the stage in which the following
+//! dials timed out, which their [`Obstacle`] records:
 //!
 //! * `Unreachable`: the TCP connect. The network is the likely cause.
 //! * `Slow`: any other stage, such as the name lookup. A slow handshake points to a hung server.
 //!
 //! An outage can have both. If dials waited 8 s for TCP connects and 2 s for handshakes, the longer
 //! wait decides, and the network is the cause.
+//!
+//! Only *proven* obstacles make a verdict certain. If the driver does not report the stages of a
+//! dial, `Unreachable` is unproven for a host name, whose lookup may have hung instead.
 
 use super::{Outage, count_distinct};
 use crate::{
@@ -18,8 +21,9 @@ use crate::{
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
         // A hung server seems unreachable too, once its accept queue is full. But its host still
-        // acknowledges the bytes on an open connection, which `is_server_silent` records.
-        let is_server_hung = self.lost.is_server_silent && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
+        // acknowledges the bytes on an open connection.
+        let is_server_hung =
+            self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
         // Without a route, dials fail at once. Both times are then zero, but the network is still
         // the cause.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
@@ -33,8 +37,8 @@ impl Outage<'_> {
     /// Returns whether dials found every server unreachable. That proves nothing if there is only
     /// one, because its host may be down.
     fn dials_prove_network_loss(&self) -> bool {
-        let are_all_unreachable = self.all_dials_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
-        are_all_unreachable && self.lost.server_count > 1 && !self.lost.is_server_silent
+        let are_all_unreachable = self.all_failures_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
+        are_all_unreachable && self.lost_link.server_count > 1 && !self.lost_link.is_acked_but_unanswered
     }
 
     /// Returns whether TCP failed to deliver bytes on the connection whose loss began the outage,
@@ -44,22 +48,20 @@ impl Outage<'_> {
         // long as the unreachable time clearly dominates.
         const MIN_UNREACHABLE_TO_SLOW_RATIO: u32 = 4;
         let is_slow_time_minor = self.slow_time() * MIN_UNREACHABLE_TO_SLOW_RATIO <= self.unreachable_time();
-        // If the event loop does not report the stages of a dial, any timeout counts as
-        // `Unreachable`, although the name lookup may have hung. Leave out such guesses.
-        let proven = self.failed_with(Obstacle::Unreachable).filter(|dials| dials.is_proven);
-        let unreachable_servers = count_distinct(proven.map(|dials| dials.server).chain([&self.lost.server]));
-        let are_all_unreachable = unreachable_servers >= self.lost.server_count;
+        let proven = self.failed_with(Obstacle::Unreachable).filter(|failure| failure.is_proven);
+        let unreachable_servers = count_distinct(proven.map(|failure| failure.server).chain([&self.lost_link.server]));
+        let are_all_unreachable = unreachable_servers >= self.lost_link.server_count;
         self.has_lost_packets() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
     }
 
     /// Blames the server or stage whose slow dials took longest, in an outage up to `until`. This
     /// is the last diagnosis to be tried, so it also handles an outage without slow dials.
     pub(super) fn blame_slow_stage(&self, until: Instant) -> Verdict {
-        let lost = self.lost;
+        let lost = self.lost_link;
         // Whether the lost connection timed out, as opposed to being closed.
         let began_with_silence = !self.initial_silence.is_zero();
-        let slow = self.failures.iter().filter(|dials| matches!(dials.obstacle, Obstacle::Slow(_)));
-        let slowest = slow.max_by_key(|dials| dials.total_time);
+        let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
+        let slowest = slow.max_by_key(|failure| failure.total_time);
         let Some(&FailedDials { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
             // No dial was slow, so the only timeout left to blame is that of the lost connection.
             // It does not explain why dials failed too, so the verdict is uncertain.
@@ -77,6 +79,6 @@ impl Outage<'_> {
         } else {
             LossCause::ServerSilent { server: server.clone(), silent: total_time }
         };
-        Verdict { cause, is_certain: self.all_dials_prove(Obstacle::Slow(stage)) }
+        Verdict { cause, is_certain: self.all_failures_prove(Obstacle::Slow(stage)) }
     }
 }
