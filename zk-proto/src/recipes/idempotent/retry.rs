@@ -11,7 +11,7 @@
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
 //! A `set_data` or `delete` takes the same steps. `recover` runs them, except for step 4 after a
-//! successful resend. That read is in `recover_within_limit`, because its timeout is no error.
+//! successful resend. That read is in `recover_if_lost`, because its timeout is no error.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied},
+        lost_write::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -97,27 +97,33 @@ impl<'a> RetriedCall<'a> {
 
     /// Makes the first attempt, and recovers if its reply is lost.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
-        let tracker = LateWriteTracker::begin(self.client);
+        // `send` runs first. `recover` then gets its result, even an error.
+        let send = || self.first_attempt(&operation);
+        let recover = |tracker, (start, result)| self.recover_if_lost(&operation, tracker, start, result);
+        with_late_write_tracker(self.client, send, recover).await
+    }
+
+    async fn first_attempt<O: Operation>(self, operation: &O) -> (CallStart, Result<O::Output, Error>) {
         let start = CallStart {
             session: self.client.session(),
             last_zxid: self.client.last_zxid(),
             timer: self.limit.map(|limit| self.client.sleep(limit)),
         };
         let resend_options = None;
-        match operation.send(resend_options).await {
-            Err(Error::Lost) => {}
-            result => return result,
-        }
-        self.recover_within_limit(&operation, tracker, start).await
+        (start, operation.send(resend_options).await)
     }
 
-    /// Recovers from the loss of the first attempt, within the call's time limit.
-    async fn recover_within_limit<O: Operation>(
+    /// Returns the first attempt's `result`, or recovers from its loss within the time limit.
+    async fn recover_if_lost<O: Operation>(
         self,
         operation: &O,
         tracker: LateWriteTracker,
         start: CallStart,
+        result: Result<O::Output, Error>,
     ) -> Result<O::Output, Error> {
+        if !matches!(result, Err(Error::Lost)) {
+            return result;
+        }
         let client = self.client;
         let CallStart { session, last_zxid, timer } = start;
         // A lazy client may have had no session yet when the call began.
@@ -182,7 +188,7 @@ impl<'a> RetriedCall<'a> {
         operation: &O,
         session: SessionId,
     ) -> Result<ResendOutcome<O::Output>, Error> {
-        // This client has no request timeout. `recover_within_limit` applies the call's time limit.
+        // This client has no request timeout. `recover_if_lost` applies the call's time limit.
         let client = &self.client.for_recipe();
         let disconnects = DisconnectCount::after_first_loss();
         loop {

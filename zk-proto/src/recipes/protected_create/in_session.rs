@@ -18,7 +18,7 @@ use crate::{
     recipes::support::{
         cleanup::child,
         guid::Guid,
-        lost_write::{LateWriteTracker, mark_maybe_applied},
+        lost_write::{LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
         node_to_delete::NodeToDelete,
         parents::{ensure_parents_for_create, with_parents},
         protected::OwnNode,
@@ -37,15 +37,33 @@ impl ProtectedCreate<'_> {
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
         let to_delete = NodeToDelete::ByUniquePrefix { parent: parent.to_owned(), prefix: unique_name.clone() };
         let unknown_path = String::new();
-        let mut guard = OwnNode::before_create(client, session, unknown_path, to_delete);
-        let tracker = LateWriteTracker::begin(client);
+        let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
 
-        // Steps 1 and 2. They fail if the create itself seems to cause the disconnects.
-        let requested_path = child(parent, unique_name);
+        // `create` runs first. `finish` then gets its result, even an error.
+        let create = || self.create_or_find(guard, parent, unique_name);
+        let finish = |tracker, result| self.finish(tracker, result, unique_name);
+        with_late_write_tracker(client, create, finish).await
+    }
+
+    /// Steps 1 and 2. They fail if the create itself seems to cause the disconnects.
+    async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
+        let client = &guard.client().clone();
+        let session = guard.session();
+        let requested_path = child(parent, name);
         let send = |disconnects| self.send(&requested_path, session, disconnects);
-        let find = || find_node(client, session, parent, unique_name);
-        let (path, stat) = guard.create_with_loss_limit(send, find).await?;
+        let find = || find_node(client, session, parent, name);
+        let created = guard.create_with_loss_limit(send, find).await?;
+        Ok((guard, created))
+    }
 
+    async fn finish(
+        &self,
+        tracker: LateWriteTracker,
+        result: Result<(OwnNode, Created), Error>,
+        unique_name: &str,
+    ) -> Result<Created, Error> {
+        // After an error the guard has been dropped, which removes any node of this call.
+        let (guard, (path, stat)) = result?;
         self.handle_late_create(tracker, &guard, unique_name, &path).await;
         // Disarm the guard, so that the node stays.
         guard.hand_over();

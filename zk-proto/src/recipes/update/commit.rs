@@ -99,10 +99,10 @@ impl Commit {
         // The first copy and a resend are sent in the same way.
         let send = |_| self.send(retries, &plan);
         let check = || async {
-            match retries.retry_step(|| self.is_proven_not_applied(&prior_states)).await {
-                Ok(Some(true)) => WriteAttempt::NotApplied,
-                // There is no proof, or the check has timed out or failed.
-                Ok(Some(false) | None) | Err(_) => WriteAttempt::Unknown,
+            match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
+                Ok(Some(verdict)) => verdict.into_attempt(()),
+                // A check that times out or fails says nothing about the write.
+                Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
         conditional::write(&client, ResendEffect::of(&plan.ops), send, check).await
@@ -152,7 +152,7 @@ impl Commit {
 
     /// Looks for proof that a transaction whose reply was lost has not been applied. Either all
     /// nodes were written or none, so one node that lacks the write is enough.
-    async fn is_proven_not_applied(&self, prior_states: &[(&str, PriorState)]) -> Result<bool, Error> {
+    async fn check_after_lost_reply(&self, prior_states: &[(&str, PriorState)]) -> Result<Verdict, Error> {
         for (path, before) in prior_states {
             let found = Found::read_after_sync(&self.client, path).await?;
             // A node that is still missing may have been created and deleted again. An unchanged
@@ -168,11 +168,12 @@ impl Commit {
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
             // Data that differs from `written` can disprove the write. Equal data cannot prove it:
             // `Content::Shared` says that another client may have written the same.
-            if evidence::verdict(*before, written, Content::Shared, after) == Verdict::NotApplied {
-                return Ok(true);
+            match evidence::verdict(*before, written, Content::Shared, after) {
+                Verdict::Unknown => {}
+                verdict => return Ok(verdict),
             }
         }
-        Ok(false)
+        Ok(Verdict::Unknown)
     }
 }
 

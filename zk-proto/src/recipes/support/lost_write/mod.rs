@@ -30,8 +30,8 @@
 //!
 //! # Sending a write
 //!
-//! Call [`LateWriteTracker::begin`] before the write. Afterwards, make a late copy harmless with
-//! one of these methods. Take care that no `?` skips this step.
+//! Send it through [`with_late_write_tracker`], so that no `?` can skip the handling of a late
+//! copy. Then make that copy harmless with a method of the [`LateWriteTracker`]:
 //!
 //! | method | for | what it does if the write may be late | cost |
 //! |---|---|---|---|
@@ -49,7 +49,8 @@
 //! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
-//! If the clean-up must also follow a dropped future, store the tracker in a guard.
+//! If the tracker must outlive a dropped future, or must cover the writes of several calls, store
+//! the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
 //! Only this module asks the session about late writes. [`late_nodes`](super::late_nodes) deletes
 //! the nodes that they create.
@@ -72,7 +73,7 @@ pub(crate) use losses::{AttemptError, DisconnectCount};
 pub(crate) use resend::{WriteError, write_once};
 pub(crate) use wait::WriteSequence;
 
-/// Begins a tracker, runs `send`, and passes both results to `handle_result`.
+/// Runs `send`, and passes its output to `handle_result`, which has to deal with a late copy.
 ///
 /// `handle_result` gets errors too, so a `?` in `send` cannot skip it. Only dropping the future
 /// does. The tracker covers every request that either of them makes.
@@ -106,8 +107,18 @@ where
     S: Future<Output = Result<T, Error>>,
     C: Future<Output = Verdict<T>>,
 {
-    let tracker = LateWriteTracker::begin(client);
-    match send().await {
+    // `send` runs first. `judge` then gets its result, even an error.
+    let judge = |tracker, result| check_if_unknown(client, tracker, result, check);
+    with_late_write_tracker(client, send, judge).await
+}
+
+async fn check_if_unknown<T, C: Future<Output = Verdict<T>>>(
+    client: &Client,
+    tracker: LateWriteTracker,
+    result: Result<T, Error>,
+    check: impl FnOnce() -> C,
+) -> Result<Verdict<T>, Error> {
+    match result {
         Ok(applied) => return Ok(Verdict::Applied(applied)),
         Err(error) if error.is_certainly_not_applied() => return Err(error),
         Err(_) => {}
@@ -170,6 +181,8 @@ pub(crate) struct LateWriteTracker(WriteMark);
 
 impl LateWriteTracker {
     /// Returns the tracker for a write that the caller is about to queue.
+    ///
+    /// Prefer [`with_late_write_tracker`]. Where that does not fit, say why in a comment.
     pub(crate) fn begin(client: &Client) -> Self {
         Self(client.write_mark())
     }

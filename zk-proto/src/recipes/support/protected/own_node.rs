@@ -63,6 +63,7 @@ impl OwnNode {
         }
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name_or_data());
         let connections = client.connection_count();
+        // The guard owns the tracker, so that `Drop` cleans up even after a cancelled call.
         let tracker = LateWriteTracker::begin(client);
         let late_create = Some(Box::new(LateCreate { tracker, node: to_delete.clone() }));
         Self {
