@@ -103,7 +103,7 @@ impl StepContext {
         }
         let has_waited = tracker.wait_out_stall(client).await;
         if !has_waited {
-            // There was no stall, or it is over. No create will follow the delete.
+            // There was no stall, or its estimated end has passed. No late create is expected.
             return Ok(());
         }
         // The path was free during the wait, so a node there may now be another client's. Delete it
