@@ -65,7 +65,7 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         // But the periodic `sync` is there to check that the server has a leader. If it is
         // throttled, that check is missing, so the rule changes.
         //
-        // This last reply still confirms the session: the margin covers one `sync` interval.
+        // This last reply still confirms the session: the margin covers this `sync` interval.
         Case { before: AnyReply, message: PeriodicSync, error: ThrottledOp, confirms: true, after: SyncOrWrite },
         // Later replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: SyncOrWrite, message: PeriodicSync, error: ThrottledOp, confirms: false, after: SyncOrWrite },
