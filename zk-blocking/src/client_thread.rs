@@ -1,12 +1,19 @@
 //! Shares a client's event loop between its background thread and the callers of
 //! [`wait`](crate::Wait::wait).
 //!
-//! The event loop is behind a mutex, and the thread that owns the lock drives the client. By
-//! default that is the background thread, so heartbeats and watches never depend on the program.
+//! The event loop is behind a mutex. The thread that holds it is the loop's *owner*, and drives the
+//! client. By default that is the background thread, so heartbeats and watches never depend on the
+//! program.
 //!
 //! Going through the background thread takes two thread switches, which cost several times as much
 //! as a request. So a caller that waits for the only outstanding reply takes over the loop: it
 //! writes, sleeps and reads like a single-threaded program.
+//!
+//! 1. `wait` polls a future, which queues a request and wakes the driver.
+//! 2. The driver's waker is the [`ClientThread`]. It stores itself in the thread-local
+//!    `CLIENT_TO_DRIVE`. If the loop has an owner, it also notifies that thread. Otherwise it wakes
+//!    no thread, and relies on the next step to send the request.
+//! 3. `wait` takes the client from there, and calls [`ClientThread::drive_until`].
 //!
 //! When the caller has its reply, it probably sends another request soon. So the background thread
 //! takes over again only after [`TAKEOVER_DELAY`], or at once when other replies are outstanding.
@@ -52,16 +59,24 @@ const TURNS_PER_POLL: u32 = 8;
 /// but cannot be interrupted.
 const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 
-/// The states of the thread that owns the event loop.
+/// What the loop's owner is doing. Other threads read this to learn whom to wake.
+///
+/// | from | to | when |
+/// |---|---|---|
+/// | any | `AWAKE` | the owner begins a turn of the driver |
+/// | `AWAKE` | `ASLEEP` | the turn ends |
+/// | `ASLEEP` | `NO_OWNER` | the owner is about to release the mutex |
+/// | `AWAKE` | `NOTIFIED` | `notify` is called; the owner sees that when the turn ends |
+/// | `ASLEEP` | `NOTIFIED` | `notify` wakes the owner's poll |
+/// | `NO_OWNER` | `NOTIFIED` | `notify` unparks the background thread |
 mod state {
     /// The owner runs the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
-    /// The owner must run the driver once more. If the loop had no owner, the background thread now
-    /// counts as its owner.
+    /// The driver needs another turn, and a thread has been told.
     pub(super) const NOTIFIED: u8 = 1;
     /// The owner sleeps in the poll, or is about to.
     pub(super) const ASLEEP: u8 = 2;
-    /// The loop has no owner.
+    /// The last owner has left, and the next one has not begun a turn.
     pub(super) const NO_OWNER: u8 = 3;
 }
 
@@ -158,7 +173,10 @@ impl ClientThread {
                 thread::park();
                 continue;
             };
-            self.run_loop_until(&mut event_loop, Owner::Background, || self.is_reserved_for_callers.load(SeqCst));
+            // A caller may have used the loop between the check above and the lock. This thread
+            // then releases the loop again, after the driver's pending work.
+            let is_reserved = || self.is_reserved_for_callers.load(SeqCst);
+            self.run_loop_until(&mut event_loop, Owner::Background, is_reserved);
             if event_loop.is_none() {
                 return;
             }
@@ -171,9 +189,9 @@ impl ClientThread {
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // If the loop has an owner, that thread will send the caller's request, so the caller may
-        // return. Without an owner, it is possible that `wake` has told no thread of the request.
-        // The caller must then run the driver, even if it is already done.
+        // An owner will send the caller's request, so the caller may return. Without an owner, no
+        // other thread may know of the request. The caller must then run the driver, even if it is
+        // already done.
         if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
@@ -194,6 +212,7 @@ impl ClientThread {
         }
     }
 
+    /// Returns whether a thread drives the client, or has been told to.
     fn has_owner(&self) -> bool {
         self.owner_state.load(SeqCst) != state::NO_OWNER
     }

@@ -81,8 +81,8 @@ impl Socket {
         self.stream.set_nodelay(true)
     }
 
-    /// Waits a short time for bytes, and keeps them for [`take_buffered`](Self::take_buffered). This
-    /// is one system call where a poll and a read are two, but no waker can interrupt it.
+    /// Waits a short time for bytes, and keeps them for [`take_buffered`](Self::take_buffered).
+    /// This is one system call where a poll and a read are two, but no waker can interrupt it.
     pub(crate) fn read_ahead(&self) -> ReadAhead {
         let ahead = &mut *self.ahead();
         let has_untaken_result = !ahead.bytes.is_empty() || ahead.error.is_some();

@@ -170,8 +170,9 @@ impl Parker {
         self.driven_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drives a client until this thread is woken or the time is up. Unless exactly one reply is
-    /// outstanding, it returns early, and leaves the IO to another thread.
+    /// Drives a client while exactly one reply is outstanding, until this thread is woken or the
+    /// time is up. With more replies or none, another thread does the IO: it must continue after
+    /// this thread has returned.
     fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
         *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
@@ -226,6 +227,8 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         parker.is_woken.store(false, SeqCst);
         let polled = {
             let _role = ThreadRole::InWait.enter();
+            // In this role, a client that the future wakes records itself in a thread-local, which
+            // `take_client_to_drive` reads.
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
         let client_to_drive = take_client_to_drive();

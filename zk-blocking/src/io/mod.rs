@@ -6,6 +6,9 @@
 //! Reading an empty socket in each turn would waste a system call. So the [`Reactor`] increases
 //! its `generation` whenever new input may have arrived. A [`Connection`] that finds its socket
 //! empty stores the generation, and does not read again until it has changed.
+//!
+//! Between turns, the loop normally sleeps in mio's poll. A thread that waits for the only
+//! outstanding reply may call [`Reactor::read_ahead`] instead.
 
 use std::{
     future::poll_fn,
@@ -104,8 +107,9 @@ impl Reactor {
         is_own
     }
 
-    /// Blocks briefly in a socket read, which saves the system call of a poll. Returns whether it
-    /// got bytes, an error or the end of the stream for the driver's next turn.
+    /// Waits in a socket read instead of the poll, which saves a system call. The read times out
+    /// after 2 ms, rounded up to kernel ticks. Returns whether it got bytes, an error or the end of
+    /// the stream for the driver's next turn.
     ///
     /// Does nothing unless there is exactly one socket and no write is blocked: a blocking read
     /// would not notice another socket's events, or that there is room to write again.
@@ -141,7 +145,8 @@ pub(crate) struct Connection {
     socket: Arc<Socket>,
     /// [`State::generation`] when the socket was last found empty.
     drained_generation: u64,
-    /// Whether the last read left no spare capacity in a large input buffer.
+    /// Whether the last read filled a large input buffer. The session sizes such a buffer for one
+    /// frame, so that read has probably completed a large frame.
     has_filled_large_buffer: bool,
 }
 
@@ -177,9 +182,9 @@ impl Connection {
 
     /// Returns how many bytes to read.
     ///
-    /// `Socket::read` zeroes the memory first, so a read is normally capped at `SMALL_READ_BYTES`.
-    /// On Unix, a larger read skips the zeroing, but may copy the buffer instead. Only large frames
-    /// are read that way.
+    /// `Socket::read` zeroes the room that it reads into, so a read is normally capped at
+    /// `SMALL_READ_BYTES`. On Unix, a larger read needs no zeroing, but it copies `input` if
+    /// earlier frames still share that memory. This pays off only for large frames.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.
@@ -268,9 +273,10 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     const HAS_NEIGHBOURS: bool = Self::SHARES_EXECUTOR;
     const CONNECTS_BY_NAME: bool = BY_NAME;
 
+    /// Also begins the reactor's turn. `Io` has no call for that, but the driver reads the clock at
+    /// the start of each turn.
     fn now(&self) -> Instant {
         let now = self.reactor.now();
-        // The driver reads the clock when its turn begins, so the reactor records that time here.
         self.reactor.begin_turn(now);
         now
     }
