@@ -54,22 +54,26 @@ fn state() -> MutexGuard<'static, State> {
 /// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
 /// process. `json` is the value of `--json`, for the tasks of `on_fatal_signal`.
 pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGuard, Failure> {
-    static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
     let guard = on_fatal_signal(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
+    install_handler_once(json)?;
+    Ok(guard)
+}
+
+fn install_handler_once(json: bool) -> Result<(), Failure> {
+    static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let had_handler = HAS_HANDLER.swap(true, Ordering::Relaxed);
     if !had_handler {
         platform::on_interrupt(move |interrupt: Interrupt| handle_interrupt(interrupt, json))?;
     }
-    Ok(guard)
+    Ok(())
 }
 
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
     let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
-    let ends_process = !ends_only_command;
-    // If a child process takes the signal, `zk` keeps running until that child ends. If there is no
-    // child, `ends_process` prevents one from starting while `zk` exits.
-    if child::try_forward(interrupt, ends_process) {
+    // No child process may start while `zk` exits.
+    let forbids_new_commands = !ends_only_command;
+    if let child::Offer::Handled = child::offer_signal(interrupt, forbids_new_commands) {
         return;
     }
     if ends_only_command {
@@ -129,8 +133,8 @@ pub(crate) fn park_if_process_is_ending() {
     }
 }
 
-/// Forgets an earlier Ctrl-C, before the shell runs a command.
-pub(crate) fn begin_shell_command() {
+/// Makes Ctrl-C end only the shell's current command from now on, and forgets earlier signals.
+pub(crate) fn confine_ctrl_c_to_command() {
     child::set_forwarded(None);
     let mut state = state();
     state.ctrl_c_ends_only_command = true;

@@ -51,8 +51,8 @@ static FORWARDED: Mutex<Option<Interrupt>> = Mutex::new(None);
 enum CommandSlot {
     Free,
     Running(Target),
-    /// The command has ended, but its descendants may still run. A signal must not release the lock
-    /// yet.
+    /// The command has ended, but its descendants may still run. A signal must not release the
+    /// ZooKeeper lock yet.
     Exited,
     /// A signal is about to end this process, so no command may be started.
     Interrupted,
@@ -92,35 +92,41 @@ pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
 }
 
-/// Handles a signal that `zk` has received, usually by forwarding it to the command. Returns false
-/// if there is no command, in which case the caller must handle the signal.
+/// The result of [`offer_signal`].
+pub(crate) enum Offer {
+    Handled,
+    /// The caller must handle the signal.
+    NoCommand,
+}
+
+/// Handles a signal that `zk` has received while it has a command, usually by forwarding it.
 ///
-/// `caller_would_exit` says whether the caller then ends `zk`, so that no command may start any
-/// more. It is false for a Ctrl-C that only cancels the current line of `zk shell`.
-pub(crate) fn try_forward(interrupt: Interrupt, caller_would_exit: bool) -> bool {
+/// If there is no command, `forbids_new_commands` keeps one from starting from now on. That happens
+/// under the same mutex as the check, so that no command can start in between.
+pub(crate) fn offer_signal(interrupt: Interrupt, forbids_new_commands: bool) -> Offer {
     let mut slot = lock_slot();
     match *slot {
         // A signal other than SIGINT and SIGTERM ends only `zk`. The command keeps running, so `zk`
-        // exits without closing the session, which would release the lock at once.
+        // exits without closing the session, which would release the ZooKeeper lock at once.
         CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
             interrupt.end_process();
-            true
+            Offer::Handled
         }
         CommandSlot::Running(target) => {
             set_forwarded(Some(interrupt));
             target.forward(interrupt);
-            true
+            Offer::Handled
         }
         CommandSlot::Exited => {
             // The process was reaped and cannot be signalled, so only record the signal.
             set_forwarded(Some(interrupt));
-            true
+            Offer::Handled
         }
         CommandSlot::Free | CommandSlot::Interrupted => {
-            if caller_would_exit {
+            if forbids_new_commands {
                 *slot = CommandSlot::Interrupted;
             }
-            false
+            Offer::NoCommand
         }
     }
 }

@@ -7,6 +7,14 @@
 //! shell started with `-s a:2181`, the line `ls -s b:2181 /` connects to `b`. If the line has a
 //! `--client-config` file, that file ranks directly below the line's options.
 //!
+//! [`Options`] hold the settings in three stages:
+//!
+//! 1. clap's fields, such as `servers` and `client_config`, have the parsed options.
+//! 2. `option_settings` has the options as `Settings`. For a shell line, it includes the line's
+//!    file and the shell's options.
+//! 3. `merge_all_sources` adds the variables and Java's files. If there are such files, the result
+//!    is kept in `cached_settings`.
+//!
 //! Throughout this file, `x.or(y)` prefers the settings of `x`.
 
 use zk_settings::Settings;
@@ -15,38 +23,11 @@ use super::{Options, credentials, env_variable};
 use crate::{failure::Failure, note::warn_once};
 
 impl Options {
-    /// Completes the parsed options. Reads `--auth-file`, and the Java client's files if an option
-    /// or environment variable names any.
-    pub(crate) fn load(mut self) -> Result<Self, Failure> {
-        let mut from_command_line = self.command_line_settings()?;
-        if self.is_shell_line_with_client_config() {
-            from_command_line = self.add_client_config_of_shell_line(from_command_line)?;
-        }
-        // `option_settings` collects what overrides the environment. For a shell line, it already
-        // holds the shell's options.
-        self.option_settings = from_command_line.or(self.option_settings);
-        // Java's files may be pipes, which can be read only once.
-        if self.cached_settings.is_none() && self.has_java_files() {
-            self.cached_settings = Some(self.merge_all_sources()?);
-        }
-        Ok(self)
-    }
-
-    /// Completes a line's settings from its `--client-config` file. The file is read now, because
-    /// it must override the shell's options, unlike a file that `merge_all_sources` reads.
-    fn add_client_config_of_shell_line(&mut self, line: Settings) -> Result<Settings, Failure> {
-        // A file with `zookeeper.ssl.*` keys is normally refused unless some source turns TLS on or
-        // off. Skip that check, because the shell's options and the variables are not merged yet.
-        let skips_tls_check = true;
-        let line = line.over_client_config(skips_tls_check)?;
-        // `Options::servers` looks at this field first, so the file's servers must be here to
-        // override the shell's and `ZK_SERVERS`.
-        if self.servers.is_none() {
-            self.servers = line.servers.as_ref().map(ToString::to_string);
-        }
-        // The line's file replaces the shell's, so `merge_all_sources` must not read that one.
-        self.option_settings.client_config = None;
-        Ok(line)
+    /// Completes the options of the process, right after parsing. Reads `--auth-file`, and the Java
+    /// client's files if an option or environment variable names any.
+    pub(crate) fn load(self) -> Result<Self, Failure> {
+        let from_command_line = self.command_line_settings()?;
+        self.load_with(from_command_line)
     }
 
     /// Completes the options of a shell line, `self`, with those that `zk shell` was started with.
@@ -66,6 +47,7 @@ impl Options {
         // a line that changes any of these cannot use the shell's session.
         let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
         let options = Self {
+            has_line_client_config: self.client_config.is_some(),
             has_own_session: has_own_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
             option_settings,
@@ -80,10 +62,39 @@ impl Options {
             read_only: self.read_only || shell.read_only,
             ..self
         };
-        let mut options = options.load()?;
-        // This follows `load`, which may find servers in the line's `--client-config`.
+        let mut options = options.load_shell_line()?;
+        // Only now is it known whether the line's `--client-config` has servers.
         options.servers = options.servers.or_else(|| shell.servers.clone());
         Ok(options)
+    }
+
+    /// Like [`load`](Self::load), but first reads the line's own `--client-config`. That file must
+    /// override the shell's options, unlike a file that `merge_all_sources` reads.
+    fn load_shell_line(mut self) -> Result<Self, Failure> {
+        let mut from_line = self.command_line_settings()?;
+        if self.has_line_client_config {
+            // A file with `zookeeper.ssl.*` keys is refused unless some source turns TLS on or off.
+            // The shell's options and the variables are not merged yet, so assume that one does.
+            let is_tls_decided = true;
+            from_line = from_line.over_client_config(is_tls_decided)?;
+            // `Options::servers` prefers this field to `ZK_SERVERS`.
+            if self.servers.is_none() {
+                self.servers = from_line.servers.as_ref().map(ToString::to_string);
+            }
+            // The line's file replaces the shell's.
+            self.option_settings.client_config = None;
+        }
+        self.load_with(from_line)
+    }
+
+    /// Puts `own` above the inherited `option_settings`, and reads the Java client's files.
+    fn load_with(mut self, own: Settings) -> Result<Self, Failure> {
+        self.option_settings = own.or(self.option_settings);
+        // Java's files may be pipes, which can be read only once.
+        if self.cached_settings.is_none() && self.has_java_files() {
+            self.cached_settings = Some(self.merge_all_sources()?);
+        }
+        Ok(self)
     }
 
     fn command_line_settings(&self) -> Result<Settings, Failure> {
@@ -102,18 +113,10 @@ impl Options {
 
     /// Returns whether an option or environment variable names a file of the Java client.
     fn has_java_files(&self) -> bool {
-        // A shell line's own file is only in `self.client_config`, and a file that it inherits is
-        // only in `option_settings`.
         self.option_settings.jaas.is_some()
-            || self.client_config.is_some()
+            || self.has_line_client_config
             || self.option_settings.client_config.is_some()
             || env_variable("ZK_JAAS").or_else(|| env_variable("ZK_CLIENT_CONFIG")).is_some()
-    }
-
-    fn is_shell_line_with_client_config(&self) -> bool {
-        // `has_own_session` is false for the options of the process. `inherit_from` sets it for
-        // every line with `--client-config`, so it tells the two apart.
-        self.has_own_session && self.client_config.is_some()
     }
 
     /// Merges options, environment variables and Java's files, in this order of priority.
@@ -122,6 +125,7 @@ impl Options {
         // overrides. Hide `ZK_SERVERS` too, because each command reports invalid servers itself.
         let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
+        // The check for TLS with `tcp://` servers still needs them, if they are valid.
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
         // `resolve` reads the Java client's files, which fill in what is still unset.
         let settings = self.option_settings.clone().or(variables).resolve()?.check_unknown_variables(is_skipped)?;
@@ -131,7 +135,7 @@ impl Options {
 
     fn overrides_variable(&self, name: &str) -> bool {
         let has_sasl = self.option_settings.sasl.is_some() || self.option_settings.jaas.is_some();
-        (name == "ZK_CLIENT_CONFIG" && self.is_shell_line_with_client_config())
+        (name == "ZK_CLIENT_CONFIG" && self.has_line_client_config)
             || (name.starts_with("ZK_SASL") && has_sasl)
             || (name.starts_with("ZK_AUTH") && !self.option_settings.auth.is_empty())
     }

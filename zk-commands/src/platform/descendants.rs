@@ -36,6 +36,8 @@ pub(crate) struct Descendants {
 
 /// The descendants at the time when `zk` forwarded a signal. If the signal kills a parent, a child
 /// with its own Unix session becomes an orphan, and looks like a daemon. This set keeps it tracked.
+///
+/// It is global because the signal handler has no access to the [`Descendants`].
 static KNOWN_BEFORE_SIGNAL: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
 
 /// A process id and its start time, because ids are reused.
@@ -56,6 +58,7 @@ impl Descendants {
     pub(crate) fn track() -> Self {
         let all = processes();
         let has_procfs = !all.is_empty();
+        // Adopted orphans must be reaped, and only `/proc` shows which they are.
         adopt_orphans(has_procfs);
         KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let unrelated_children =

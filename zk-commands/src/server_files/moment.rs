@@ -31,11 +31,11 @@ pub(crate) enum Moment {
 }
 
 impl Moment {
-    /// Returns whether a transaction was applied up to this moment.
-    pub(crate) fn includes(self, zxid: Zxid, time_ms: i64) -> bool {
+    /// Returns whether this moment is before the transaction with this zxid and time.
+    pub(crate) fn is_before(self, zxid: Zxid, time_ms: i64) -> bool {
         match self {
-            Self::Zxid(last) => zxid <= last,
-            Self::Time(last) => time_ms <= last,
+            Self::Zxid(moment) => moment < zxid,
+            Self::Time(moment) => moment < time_ms,
         }
     }
 }

@@ -42,10 +42,10 @@ impl NonFatalFailures {
         self.count.get()
     }
 
-    /// Always fails. Stops a command before its first write, because some nodes were unreadable.
-    pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
+    /// Returns the failure of a command that writes nothing, because some nodes were unreadable.
+    pub(crate) fn incomplete_failure(&self) -> Failure {
         let exit = if self.first_exit_code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
-        Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
+        Failure::new(exit, "not all nodes and lists can be read; nothing was changed")
     }
 
     /// Prints a failure without affecting the exit code. Use it for work that will be retried.

@@ -57,8 +57,9 @@ fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
             "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
-    // OpenSSL prints a subject's parts in the reverse of the servers' order. The parser corrects
-    // that only for OpenSSL 3.0, which it recognizes by the spaces in `CN = app`.
+    // OpenSSL prints a subject's parts in the reverse of the servers' order. `Acl::parse_list`
+    // turns `O = Lab, CN = app` of OpenSSL 3.0 into `CN=app,O=Lab`. Later versions print no spaces
+    // around `=`, so it cannot recognize their subjects.
     let was_typed = |text: &str| arguments.iter().any(|argument| argument.contains(text));
     let is_order_corrected = was_typed("CN = ") && !was_typed("CN=");
     if !is_order_corrected && subjects().any(looks_reversed) {
@@ -142,14 +143,15 @@ pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
     has_extra_grant(Perms::READ) || has_extra_grant(Perms::ADMIN)
 }
 
-pub(crate) fn has_masked_users(acl: &[Acl]) -> bool {
+/// Returns whether an ACL has an entry that looks masked.
+pub(crate) fn has_masked_hashes(acl: &[Acl]) -> bool {
     acl.iter().any(is_masked)
 }
 
 /// Returns whether the server may have masked hashes in an ACL that this session has read.
-pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
+pub(crate) fn may_be_masked_for(session: &Session, acl: &[Acl]) -> bool {
     // If a session with `ADMIN` sees `bob:x`, the server really stores that id.
-    has_masked_users(acl) && !certainly_has_admin(session, acl)
+    has_masked_hashes(acl) && !certainly_has_admin(session, acl)
 }
 
 fn certainly_has_admin(session: &Session, acl: &[Acl]) -> bool {

@@ -6,8 +6,8 @@
 use std::{cmp::Ordering, collections::BTreeMap, iter::Peekable};
 
 use super::{
-    acl_entries::{MASKED_ACL, hides_hashes, with_known_hashes},
-    acls::AclOptions,
+    acl_entries::{MASKED_ACL, may_be_masked_for, with_known_hashes},
+    acls::read_contents,
     quotas::{Quota, Quotas},
     rebase::{join_path, relative_path},
     reserved::Reserved,
@@ -83,7 +83,7 @@ pub(crate) fn compare(
         };
         // Without `ADMIN`, the server masks password hashes, so this ACL cannot be copied or fully
         // compared. Report that, and still compare the rest of the node.
-        if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
+        if first.acl.as_deref().is_some_and(|acl| may_be_masked_for(first_root.session, acl)) {
             first_root.report(Exit::NoAuth, MASKED_ACL, &path);
         }
         let compared = match second {
@@ -185,8 +185,7 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
         let path = relative_path(&position.path, root).unwrap_or(&position.path).to_string();
         Ok(Node { path, content })
     };
-    // Reads each node's data, and its ACL if `with_acl` is set, without opening more connections.
-    let nodes = AclOptions::ONE_CONNECTION.contents(session, walk, root, with_acl);
+    let nodes = read_contents(session, walk, root, with_acl);
     Ok(nodes.map(move |walked| to_node(walked).map_err(add_context)))
 }
 
@@ -211,7 +210,8 @@ where
     /// Returns the next path that exists in one of the trees, with the node of each.
     fn next(&mut self) -> Result<Option<NodePair>, Failure> {
         loop {
-            // As in a merge, `Less` advances the first walk, `Greater` the second, and `Equal` both.
+            // As in a merge, `Less` advances the first walk, `Greater` the second, and `Equal`
+            // both.
             let order = match (self.first.peek(), self.second.peek()) {
                 (None, None) => return Ok(None),
                 (Some(Ok(first)), Some(Ok(second))) => walk_order(&first.path, &second.path),

@@ -28,7 +28,7 @@ use crate::{failure::Failure, note::warn_once, session::Session, text::and_other
 /// The default of `--max-counter-steps`.
 pub(crate) const DEFAULT_STEPS: u64 = 1_000_000;
 /// For messages: what advancing a counter costs other clients.
-pub(crate) const STEP_COST: &str = "each step sends two events to every recursive watcher of the node";
+pub(crate) const STEP_COST_NOTE: &str = "each step sends two events to every recursive watcher of the node";
 /// For messages: the harm of a counter that is too low.
 pub(crate) const COLLISION_WARNING: &str =
     "the counter stays below the number of a child, so sequential creates may fail";
@@ -217,6 +217,11 @@ impl LagFinder {
             missing_children: 0,
             highest_child_number: None,
         });
+    }
+
+    /// Like [`visit`](Self::visit), for a node whose copy does not exist yet.
+    pub(crate) fn visit_uncopied(&mut self, path: &str, source: &Stat) {
+        self.visit(path, source, None);
     }
 
     /// Like [`visit`](Self::visit), for a comparison in which the first tree is the source.

@@ -22,7 +22,7 @@
 //!
 //! 1. [`add_node`](FileCounters::add_node) takes each node of the file.
 //! 2. [`read_baselines`](FileCounters::read_baselines) reads the counters that exist on the server.
-//! 3. [`advance`](FileCounters::advance) divides the allowed steps among the counters.
+//! 3. [`plan_steps`](FileCounters::plan_steps) divides the allowed steps among the counters.
 //! 4. [`report_skipped`](FileCounters::report_skipped) tells the user which counters stay too low.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use zk_proto::path;
 
 use super::{
-    counters::{COLLISION_WARNING, STEP_COST, warn_of_collisions},
+    counters::{COLLISION_WARNING, STEP_COST_NOTE, warn_of_collisions},
     node_counter::{Baseline, Goal, NodeCounter},
     writer::{Obstacle, WritePlan},
 };
@@ -76,7 +76,7 @@ impl FileCounters {
     }
 
     /// Divides `max_steps` among the counters, and adds the steps to the plan.
-    pub(crate) fn advance(&mut self, plan: &mut WritePlan<'_>, max_steps: u64) {
+    pub(crate) fn plan_steps(&mut self, plan: &mut WritePlan<'_>, max_steps: u64) {
         self.allot_steps(max_steps);
         for (path, counter) in self.by_path.iter().filter(|(_, counter)| counter.steps > 0) {
             if let Some(value) = counter.final_value() {
@@ -160,7 +160,7 @@ impl FileCounters {
         let credentials = obstacle.map(|obstacle| format!(" and {}", obstacle.needed_credentials)).unwrap_or_default();
         let advice = format!(
             "all else is restored; to finish, import again with --overwrite --max-counter-steps {steps}{credentials} \
-             before programs use the tree: {STEP_COST}"
+             before programs use the tree: {STEP_COST_NOTE}"
         );
         session.failures.report(Failure::new(Exit::CounterSkipped, advice));
     }

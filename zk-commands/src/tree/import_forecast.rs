@@ -39,8 +39,9 @@ impl<'a> ImportForecast<'a> {
 
     /// Prints the warnings.
     ///
-    /// To warn of counters that the file omits, pass `omitted_counters`. It knows which counters
-    /// would be too low if an import only recreated the children.
+    /// If the file omits the counters, `omitted_counters` is a finder that has visited all nodes.
+    /// It holds the *lags*: the counters that are lower in the copy than in the source, if an
+    /// import only recreates the children.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);

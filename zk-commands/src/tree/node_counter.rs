@@ -15,8 +15,9 @@
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
 //!
 //! A file from `export --counters` contains the counter, which then decides the kind. A number
-//! below it is `Sequential`. A number at or slightly above it is `CostlyGuess`, because the child
-//! may have been created during the export. A number far above it is `Unrelated`.
+//! below it is `Sequential`, and one far above it is `Unrelated`. A number at or slightly above it
+//! may belong to a child that was created during the export. It gets the lowest priority, that of
+//! a `CostlyGuess`.
 
 use zk_proto::path;
 
@@ -25,7 +26,8 @@ use super::sequential_names::NameKind;
 /// A value that a counter should reach.
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
-    /// Above all `Sequential` children, so that no sequential create collides with one.
+    /// Above all `Sequential` children, so that no sequential create collides with one. This is the
+    /// most urgent part of `Required`, so all counters get these steps first.
     AboveSequential,
     /// The exported value, so that not even the number of a deleted child is used again. Without an
     /// exported value, the same as `AboveSequential`. An import that lacks the steps for this goal

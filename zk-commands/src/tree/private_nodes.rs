@@ -68,7 +68,7 @@ pub(crate) fn acl_overrides(
     options: &Options,
     new_paths: &[impl AsRef<str>],
 ) -> Result<Vec<Option<Vec<Acl>>>, Failure> {
-    if !options.has_acl_of_kafka() {
+    if !options.uses_kafka_acl() {
         return Ok(vec![None; new_paths.len()]);
     }
     let private = PrivateNodes::read_ancestors(session, new_paths.iter().map(AsRef::as_ref))?;

@@ -20,7 +20,7 @@ use zk_proto::{
 
 use super::{
     acl_entries::grants_anyone,
-    walk::{has_same_acl, walk_tree, walked_nodes},
+    walk::{is_same_node_and_acl, walk_tree, walked_nodes},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -135,7 +135,7 @@ impl<'a> ReadPermission<'a> {
     /// let all clients read, and has changed since the last successful read.
     async fn test_read(&mut self) -> Result<(), Error> {
         let (acl, stat) = self.client.get_acl(self.path).timeout(self.request_timeout).await?;
-        let was_read_under_this_acl = self.last_read.as_ref().is_some_and(|last| has_same_acl(last, &stat));
+        let was_read_under_this_acl = self.last_read.as_ref().is_some_and(|last| is_same_node_and_acl(last, &stat));
         if grants_anyone(&acl, Perms::READ) || was_read_under_this_acl {
             return Ok(());
         }

@@ -14,6 +14,8 @@ const SEQUENCE_DIGITS: usize = 10;
 const FIRST_UNIX_TIME: u32 = 1_000_000_000;
 /// Advancing a counter by fewer steps than this is cheap enough to do it on a guess.
 const FEW_STEPS: u32 = 10_000;
+/// How many children a node can plausibly get while an export runs.
+const CREATES_DURING_EXPORT: u32 = 10_000;
 /// A 64-bit hash has at least this many decimal digits, with rare exceptions.
 const HASH_DIGITS: usize = 16;
 /// A UUID ends with this many hexadecimal digits.
@@ -27,7 +29,7 @@ pub(super) enum NameKind {
     /// A sequence number, as in `job-0000000042`.
     Sequential,
     /// Possibly a sequence number, and a low one. In `node10000000042`, the prefix may be `node1`.
-    /// `node0000000042` is uncertain too: `de0000000042` is hexadecimal, and could end a UUID.
+    /// `node0000000042` is uncertain too: its last twelve characters are hexadecimal, as in a UUID.
     CheapGuess,
     /// Possibly a sequence number, but not known to be cheap to reach.
     CostlyGuess,
@@ -58,10 +60,9 @@ impl NameKind {
     pub(super) fn from_counter(counter: u32, number: u32) -> Self {
         if number < counter {
             Self::Sequential
-        } else if number < counter + FEW_STEPS {
-            // The child may have been created after the export read the parent's counter. Here,
-            // `FEW_STEPS` only bounds how far ahead it can plausibly be. The number itself may be
-            // large, and a new parent counts up from zero, so it is not known to be cheap.
+        } else if number < counter + CREATES_DURING_EXPORT {
+            // The child may have been created after the export read the parent's counter. A new
+            // parent counts up from zero, so reaching the number may take many steps.
             Self::CostlyGuess
         } else {
             Self::Unrelated

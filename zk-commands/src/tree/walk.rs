@@ -14,7 +14,7 @@ use zk_proto::{
 };
 
 use super::{
-    acl_entries::{hides_hashes, open_if_empty},
+    acl_entries::{may_be_masked_for, open_if_empty},
     small_nodes,
     writer::Node,
 };
@@ -98,9 +98,9 @@ impl Content {
     /// Returns the node to write at `path`, as a copy of one that `session` has read.
     pub(crate) fn into_copy(self, session: &Session, path: String) -> Node {
         // The server masks the password hashes in an ACL if the reader lacks `ADMIN`.
-        let hides_hashes = self.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl));
+        let may_be_masked = self.acl.as_deref().is_some_and(|acl| may_be_masked_for(session, acl));
         // A copy replaces the data of an existing node, so `keeps_data` is false.
-        Node { path, data: self.node.data, acl: self.acl, keeps_data: false, hides_hashes }
+        Node { path, data: self.node.data, acl: self.acl, keeps_data: false, may_be_masked }
     }
 }
 
@@ -131,7 +131,7 @@ impl ContentRequest {
         let node = self.node.wait()?;
         let Some(acl_reply) = self.acl else { return Ok(Content { node, acl: None }) };
         let (acl, stat) = acl_reply.wait()?;
-        if !has_same_acl(&stat, &node.stat) {
+        if !is_same_node_and_acl(&stat, &node.stat) {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
         // ClickHouse Keeper returns an empty ACL for an open node.
@@ -140,6 +140,6 @@ impl ContentRequest {
 }
 
 /// Returns whether two reads have seen the same node with the same ACL.
-pub(crate) fn has_same_acl(one: &Stat, other: &Stat) -> bool {
+pub(crate) fn is_same_node_and_acl(one: &Stat, other: &Stat) -> bool {
     one.czxid == other.czxid && one.aversion == other.aversion
 }

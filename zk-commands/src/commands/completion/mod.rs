@@ -193,7 +193,8 @@ impl Complete {
     /// path.
     fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
-            // Bash keeps the part of the word before `replaced`. Return the rest of `path`, quoted.
+            // Bash replaces only the end of the line, `replaced`, and keeps the part of the word
+            // before it. So return the rest of `path`, quoted.
             return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
         }
         if self.literal {

@@ -160,8 +160,7 @@ impl Log {
         // Nothing was purged if the logs begin with the first zxid ever: 1 on a standalone server,
         // or epoch 1, counter 1 in an ensemble.
         let is_first_ever = matches!(zxid.0, 1 | 0x1_0000_0001);
-        // `includes` is true for a transaction at or before `since`.
-        if since.is_some_and(|since| !since.includes(zxid, time)) && !is_first_ever {
+        if since.is_some_and(|since| since.is_before(zxid, time)) && !is_first_ever {
             note(format_args!("zk: the logs only begin with {zxid}, at {}", self.zone.format(time)));
         }
     }

@@ -53,7 +53,7 @@ pub(crate) struct Download {
     overwrite: bool,
 
     #[command(flatten)]
-    acls: AclOptions,
+    acl_connections: AclOptions,
 }
 
 /// The parts of a node that its file stores.
@@ -94,7 +94,8 @@ impl Download {
         // The walk borrows its session, so it gets a clone, and `session` stays free for printing.
         let reader = session.clone_for_reading(options);
         let with_acl = true;
-        let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();
+        let walked_nodes = self.acl_connections.read_contents(&reader, walk, &self.path, with_acl);
+        let mut nodes = skip_unreadable(walked_nodes, session).peekable();
         // The current node's ancestors, indexed by depth.
         let mut ancestors: Vec<WrittenNode> = Vec::new();
         let mut ephemeral = 0_u64;

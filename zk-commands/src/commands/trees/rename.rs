@@ -3,8 +3,12 @@
 //! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
 //! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
 //!
-//! If `mv` notices that another client has changed the source, it stops deleting. But a change just
-//! before the delete can be lost, as the help text below explains. That text calls an ACL a "list".
+//! Directly before each delete, `mv` checks that no other client has changed the node, and stops if
+//! one has. If the node's data changes or it gets a child after that check, the delete fails. Any
+//! other change is lost, such as a new ACL. `mv` reports that loss: the deleting transaction first
+//! writes empty data, which returns the node's final `Stat`.
+//!
+//! The help text below calls an ACL a "list".
 
 use clap::Args;
 use serde_json::json;
@@ -17,7 +21,7 @@ use crate::{
     options::Options,
     session,
     tree::{
-        acls::AclOptions,
+        acls::read_contents,
         compare::{TreeRoot, compare},
         counters::{CounterOptions, LagFinder},
         progress::Progress,
@@ -137,8 +141,7 @@ impl Mv {
         let mut counter_lags = LagFinder::new(source.session, target.session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
-        // Read the data and the ACL of each node, without opening further connections.
-        for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, with_acl) {
+        for walked in read_contents(session, walk, from, with_acl) {
             let (Position { path, .. }, content) = walked?;
             let content = content?;
             if content.is_ephemeral() {
@@ -147,12 +150,11 @@ impl Mv {
             }
             progress.step();
             let copy = rebase(&path, from, target.path);
-            let existing_copy = None;
-            counter_lags.visit(&copy, &content.node.stat, existing_copy);
+            counter_lags.visit_uncopied(&copy, &content.node.stat);
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
-        // `visit` got absolute paths, so the root that they are relative to is `/`.
+        // The finder has absolute paths, so their root is `/`.
         for lag in self.counters.lags_to_advance(counter_lags, "/") {
             plan.advance_counter(&lag.path, lag.in_source);
         }

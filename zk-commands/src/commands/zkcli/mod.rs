@@ -41,9 +41,14 @@ impl Line {
         let mut commands = Vec::from_iter(self.translate()?);
         // In zkCli, `ls2` and the option `-s` of these commands also print the stat.
         if self.name == "ls2" || (self.has_option("s") && matches!(self.name, "ls" | "set" | "getAcl" | "setAcl")) {
-            commands.push(self.zk_command("stat", &[], []));
+            commands.push(self.stat_command());
         }
         Ok(commands)
+    }
+
+    /// Returns `zk stat` for this line's path, without options.
+    fn stat_command(&self) -> ZkCommand {
+        self.zk_command("stat", &[], [])
     }
 
     /// Adds to `failure` which `zk` command the line was translated to. The message may mention
@@ -69,7 +74,7 @@ impl Line {
                 let (_, _, watcher) = session.read(client.get_children(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Children, watcher);
             }
-            // `Line::parse` accepts `stat` only with `-w`.
+            // This is `stat -w`. A plain `stat` is a command of `zk`, and does not get here.
             "stat" => {
                 let (_, watcher) = session.read(client.exists(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Data, watcher);

@@ -25,7 +25,7 @@ use crate::{
     note::note,
     session::Session,
     tree::{
-        acl_entries::{grants_anyone, has_masked_users, open_if_empty, with_known_hashes},
+        acl_entries::{grants_anyone, has_masked_hashes, open_if_empty, with_known_hashes},
         rebase::relative_path,
         window::pipelined,
     },
@@ -57,7 +57,7 @@ impl WritePlan<'_> {
     ) -> Result<(Vec<AclUpdate>, Grants), Failure> {
         let mut updates = self.planned_acl_updates(denied);
         updates.extend(self.updates_restoring_old_acl(denied)?);
-        let grants = self.check_final_acls(&updates)?;
+        let grants = self.probe_and_check_final_acls(&updates)?;
         self.skip_finished_nodes(&mut updates, &grants, parents);
         self.check_admin_permission(&updates)?;
         self.note_opened_nodes(&updates);
@@ -102,13 +102,13 @@ impl WritePlan<'_> {
 
     /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
     ///
-    /// An interrupted command leaves the entry behind, and a second run has to remove it. The plan
-    /// has no ACL for these nodes, so most commands could not tell which ACL to restore.
-    /// `zk mirror` can: unless `--no-acl` is given, it compares the ACL of every node in its tree
-    /// with the source.
+    /// An interrupted command leaves the entry behind, and only `zk mirror` can repair that. Unless
+    /// `--no-acl` is given, its next run compares the ACL of every node in its tree with the
+    /// source. Other commands have no ACL for these nodes, so they could not tell which one to
+    /// restore.
     fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
-        let mirrors_acls = self.options.is_mirror && !self.options.no_acl;
+        let mirrors_acls = self.write_options.is_mirror && !self.write_options.no_acl;
         for path in paths {
             // `mirror` compares no node outside its tree, such as the parent of the root.
             let is_in_tree = relative_path(path, &self.root).is_some();
@@ -124,7 +124,7 @@ impl WritePlan<'_> {
     /// Fails if the server would refuse a final ACL, or drop one of its entries, as old releases of
     /// ClickHouse Keeper do with `world` entries. Returns the [`Grants`], which tell what each
     /// final or old ACL allows the command to do.
-    fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
+    fn probe_and_check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
         let new_nodes = self.writes.iter().filter(|write| write.is_create());
         let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
         let of_existing_nodes = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
@@ -148,7 +148,7 @@ impl WritePlan<'_> {
     fn skip_finished_nodes(&self, updates: &mut Vec<AclUpdate>, grants: &Grants, parents: &ChangesByParent) {
         let seems_finished = |AclUpdate { old_acl, final_request }: &AclUpdate| {
             let is_equal_but_for_hashes =
-                has_masked_users(old_acl) && with_known_hashes(old_acl, &final_request.acl) == *final_request.acl;
+                has_masked_hashes(old_acl) && with_known_hashes(old_acl, &final_request.acl) == *final_request.acl;
             is_equal_but_for_hashes
                 && !grants.allows(&final_request.acl, Perms::ADMIN)
                 && self.needed_perms(&final_request.path, parents) == Perms::NONE

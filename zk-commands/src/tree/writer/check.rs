@@ -104,7 +104,7 @@ impl<'a> WritePlan<'a> {
     fn check_quotas(&self, parents: &ChangesByParent) -> Result<(), Failure> {
         let growth = self.quota_growth();
         // Only `zk mirror` and `zk mv` plan deletions.
-        let is_move = !self.options.is_mirror && !self.deletions.is_empty();
+        let is_move = !self.write_options.is_mirror && !self.deletions.is_empty();
         growth.check().map_err(|mut failure| {
             if is_move {
                 failure = failure.with_note("during a move, both the source and its copy count for a moment");
@@ -142,7 +142,7 @@ impl<'a> WritePlan<'a> {
     ///
     /// Only a mirror may delete first. A move deletes its source, which must be copied before.
     pub(super) fn deletes_first(&self) -> bool {
-        self.options.is_mirror && !self.quotas.is_empty()
+        self.write_options.is_mirror && !self.quotas.is_empty()
     }
 
     pub(super) fn needed_perms(&self, path: &str, parents: &ChangesByParent) -> Perms {
@@ -157,7 +157,7 @@ impl<'a> WritePlan<'a> {
         // First test many nodes in each trial. To test `DELETE`, create a child and delete it
         // again. Deleting an existing child could fail the whole batch with `NotEmpty`.
         let suspects = trial::items_of_refused_batches(self.session, &candidates, |path| {
-            trial_ops(path, self.needed_perms(path, parents), None)
+            trial_ops(path, self.needed_perms(path, parents), ChildToDelete::Temporary)
         })?;
 
         // Then test each node of the refused batches on its own. This time, test `DELETE` on an
@@ -165,7 +165,8 @@ impl<'a> WritePlan<'a> {
         // the plan only deletes below it.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
-            trial_ops(path, self.needed_perms(path, parents), deleted_child)
+            let child = deleted_child.map_or(ChildToDelete::Temporary, ChildToDelete::Existing);
+            trial_ops(path, self.needed_perms(path, parents), child)
         };
         let mut denied = BTreeSet::new();
         for (path, refused) in trial::run_each(self.session, suspects, |path| node_ops(path))? {
@@ -204,18 +205,29 @@ impl<'a> WritePlan<'a> {
     }
 }
 
-/// Returns operations that test the permissions `needs` on the node at `path`. They test `DELETE`
-/// on `existing_child`, or else on a child that they create.
-fn trial_ops(path: &str, needs: Perms, existing_child: Option<String>) -> Vec<Op<'static>> {
+/// The child on which a trial tests `DELETE`.
+enum ChildToDelete {
+    /// One that the trial creates first, which needs `CREATE` too.
+    Temporary,
+    Existing(String),
+}
+
+/// Returns operations that test the permissions `needs` on the node at `path`.
+fn trial_ops(path: &str, needs: Perms, child: ChildToDelete) -> Vec<Op<'static>> {
     let mut ops = Vec::new();
     if needs.contains(Perms::WRITE) {
         ops.push(Op::set_data(path, b"", None).into_owned());
     }
-    if needs.contains(Perms::CREATE) || (needs.contains(Perms::DELETE) && existing_child.is_none()) {
+    let deletes_temporary_child = needs.contains(Perms::DELETE) && matches!(child, ChildToDelete::Temporary);
+    if needs.contains(Perms::CREATE) || deletes_temporary_child {
         ops.push(trial::create(&trial::child_of(path)));
     }
     if needs.contains(Perms::DELETE) {
-        ops.push(Op::delete(existing_child.unwrap_or_else(|| trial::child_of(path)), None));
+        let child_path = match child {
+            ChildToDelete::Temporary => trial::child_of(path),
+            ChildToDelete::Existing(child_path) => child_path,
+        };
+        ops.push(Op::delete(child_path, None));
     }
     ops
 }

@@ -22,7 +22,7 @@ use crate::{
     note::note,
     session::Session,
     tree::{
-        counters::{Counter, STEP_COST, keeper_zxid},
+        counters::{Counter, STEP_COST_NOTE, keeper_zxid},
         progress::Progress,
         window::{pipelined, pipelined_by_size},
     },
@@ -96,9 +96,8 @@ impl WritePlan<'_> {
         let planned_creates = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
         let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, planned_creates(path))).collect();
-        // The last zxid if the server is ClickHouse Keeper, else `None`. Keeper's `cversion` also
-        // counts data changes of children, which `Counter::read` subtracts. Taking the zxid first
-        // ensures that the `Stat` includes all changes up to it.
+        // On ClickHouse Keeper, `cversion` also counts data changes of children. `Counter::read`
+        // subtracts those up to this zxid, so it must be from before the `Stat`s are read.
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         // Only the `Stat` is needed. Unlike `exists`, `getACL` also works with only the `ADMIN`
@@ -147,7 +146,7 @@ impl WritePlan<'_> {
         let Range { start, end } = &gap.numbers;
         let message = format!(
             "the next sequential child would get the number {start} instead of {end}, and advancing all \
-             counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST}), or \
+             counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST_NOTE}), or \
              add --no-counters if no program creates sequential nodes in the copy"
         );
         Err(self.refusal(&gap.server_path, Exit::Other, message))
@@ -167,7 +166,7 @@ pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -
     };
     let step_count = total_steps(counter_gaps);
     if step_count >= MANY_STEPS {
-        note(format_args!("zk: advancing counters by {step_count} steps (--max-counter-steps); {STEP_COST}"));
+        note(format_args!("zk: advancing counters by {step_count} steps (--max-counter-steps); {STEP_COST_NOTE}"));
     }
     let mut progress = Progress::with_total("advancing counters", step_count);
     for (gap, result) in pipelined_by_size(transactions, send) {

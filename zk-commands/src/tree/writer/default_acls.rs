@@ -32,7 +32,7 @@ use crate::{
     note::note,
     session::Session,
     tree::{
-        acl_entries::{grants_anyone, hides_hashes},
+        acl_entries::{grants_anyone, may_be_masked_for},
         private_nodes::PrivateNodes,
         rebase::relative_path,
         window::pipelined,
@@ -47,14 +47,14 @@ impl WritePlan<'_> {
     ///
     /// The keys of `parents` include every node below which the plan creates children.
     pub(super) fn assign_default_acls(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
-        if self.has_acl_of_kafka {
+        if self.uses_kafka_acl {
             self.protect_private_nodes(parents)?;
         }
         // Rule 2. If the settings have no default ACL, this leaves `None` for the later rules.
         for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
             write.acl.clone_from(&self.default_acl);
         }
-        if self.options.no_acl {
+        if self.write_options.no_acl {
             return Ok(());
         }
         self.inherit_acls(parents)?;
@@ -67,8 +67,8 @@ impl WritePlan<'_> {
     fn warn_of_open_children(&self) {
         let is_protected = |parent: &&NodeWrite| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
         let open_nodes = self.writes.iter().filter(|write| is_new_without_acl(write));
-        let mut parents = open_nodes.filter_map(|write| self.write_at(path::parent(&write.path)?));
-        if let Some(parent) = parents.find(is_protected) {
+        let mut planned_parents = open_nodes.filter_map(|write| self.write_at(path::parent(&write.path)?));
+        if let Some(parent) = planned_parents.find(is_protected) {
             // Show the path without the chroot.
             warn_of_open_nodes_below(self.session.client.root().to_client(&parent.path).unwrap_or(&parent.path));
         }
@@ -110,15 +110,17 @@ impl WritePlan<'_> {
     }
 
     /// For each new node without an ACL, reads the ACL of its parent, if the parent exists and the
-    /// plan leaves its ACL unchanged. Leaves out open ACLs.
+    /// plan leaves its ACL unchanged. Leaves out open ACLs. Warns of a protected parent above the
+    /// target tree, whose ACL is not inherited.
     fn read_inheritable_acls(&self) -> Result<InheritableAcls, Failure> {
         let children = self.writes.iter().filter(|write| is_new_without_acl(write));
-        let mut parents: BTreeSet<_> = children.filter_map(|write| path::parent(&write.path)).collect();
-        parents.retain(|path| self.keeps_existing_acl(path));
+        let mut existing_parents: BTreeSet<_> = children.filter_map(|write| path::parent(&write.path)).collect();
+        existing_parents.retain(|path| self.keeps_existing_acl(path));
 
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         let mut inheritable = InheritableAcls::new();
-        for (path, read) in pipelined(parents, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+        let get_acl = |path: &&str| client.get_acl(path).resend().timeout(*request_timeout).send();
+        for (path, read) in pipelined(existing_parents, get_acl) {
             let is_above_target = relative_path(path, &self.root).is_none();
             match read {
                 // The parent is open. ClickHouse Keeper reports that as an empty ACL.
@@ -127,10 +129,11 @@ impl WritePlan<'_> {
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
                     warn_of_open_nodes_below(path);
                 }
-                Ok((acl, _)) if !hides_hashes(self.session, &acl) => {
+                Ok((acl, _)) if !may_be_masked_for(self.session, &acl) => {
                     inheritable.insert(path.into(), acl.into());
                 }
-                // The ACL is unreadable, or lacks the password hashes that a copy of it needs.
+                // The parent is in the target tree, but its ACL is unreadable, or lacks the
+                // password hashes that a copy of it needs.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     let message = "new nodes get the access control list of this node, and reading all of it needs \
                                    the permission \"a\": see --acl of upload, and --no-acl of import";

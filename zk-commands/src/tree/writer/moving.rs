@@ -29,7 +29,7 @@ use crate::{
     interrupt,
     runtime::Wait,
     session::Session,
-    tree::{bulk, progress::Progress, reserved::is_keeper, walk::has_same_acl, window::pipelined},
+    tree::{bulk, progress::Progress, reserved::is_keeper, walk::is_same_node_and_acl, window::pipelined},
 };
 
 /// The report of the second check. "Its list" is the node's ACL.
@@ -97,7 +97,7 @@ impl<'a> Move<'a> {
         let explain = |failure: Failure| {
             if failure.code() == Exit::Connection as u8 { failure } else { with_nothing_changed_note(failure) }
         };
-        self.commit_deletion(&plan.deletions, ops).map_err(explain)?;
+        self.commit_with_deletion(&plan.deletions, ops).map_err(explain)?;
         totals.update(|counts| counts.created += plan.writes.len() as u64);
         Ok(())
     }
@@ -123,20 +123,22 @@ impl<'a> Move<'a> {
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
-            // Start no further batch while a signal handler is ending the process.
+            // `check` covers only Ctrl-C in the shell. Other signals end the process, and no
+            // further batch may start meanwhile.
             interrupt::park_if_process_is_ending();
-            self.commit_deletion(nodes, Vec::new())?;
+            self.commit_with_deletion(nodes, Vec::new())?;
             progress.advance(nodes.len() as u64);
         }
         Ok(())
     }
 
-    /// Runs one transaction that applies `ops`, and then empties and deletes `nodes`.
-    fn commit_deletion(&mut self, nodes: &'a [SourceNode], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
+    /// Runs one transaction that applies `preceding_ops`, and then empties and deletes `nodes`.
+    fn commit_with_deletion(&mut self, nodes: &'a [SourceNode], preceding_ops: Vec<Op<'a>>) -> Result<(), Failure> {
         let plan = &self.checked.plan;
         let session @ Session { without_chroot: client, request_timeout, .. } = plan.session;
         let is_writable = |path: &str| !self.read_only.contains(path);
         let writable: Vec<_> = nodes.iter().filter(|(path, _)| is_writable(path)).collect();
+        let mut ops = preceding_ops;
         let first_set_data = ops.len();
         // Parents first, so that no `Stat` shows what this transaction does below the node.
         ops.extend(writable.iter().map(|(path, stat)| Op::set_data(path.as_str(), b"", stat.version)));
@@ -200,7 +202,7 @@ impl<'a> Move<'a> {
     }
 
     /// Returns whether a source node still has the `czxid`, ACL and sequence counter that it had
-    /// when it was copied. `has_same_acl` covers the first two.
+    /// when it was copied.
     fn has_unchanged_metadata(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
         // `cversion` is creates plus deletes of children, and `num_children` is creates minus
         // deletes. So their sum is twice the creates, and the move's own deletes do not change it.
@@ -208,7 +210,7 @@ impl<'a> Move<'a> {
         let emptied_children = self.emptied_children.get(path.as_str()).copied().unwrap_or(0);
         let increase = doubled_counter(now).wrapping_sub(doubled_counter(copied));
         // On Keeper, each child that the move has emptied may have added one.
-        has_same_acl(copied, now) && (0..=emptied_children).contains(&increase)
+        is_same_node_and_acl(copied, now) && (0..=emptied_children).contains(&increase)
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
     options::Options,
     session::Session,
     tree::{
-        acl_entries::{MASKED_ACL, grants_anyone, has_masked_users, open_if_empty, with_known_hashes},
+        acl_entries::{MASKED_ACL, grants_anyone, has_masked_hashes, open_if_empty, with_known_hashes},
         bulk,
         quotas::{Quota, Quotas},
         reserved::Reserved,
@@ -46,11 +46,11 @@ const RESERVED: &str = "not written, because the servers own this node and those
 /// What a command wants to write. Nothing changes before [`check`](Self::check) has passed.
 pub(crate) struct WritePlan<'a> {
     pub(super) session: &'a Session,
-    pub(super) options: WriteOptions,
+    pub(super) write_options: WriteOptions,
     pub(super) max_request_bytes: usize,
     pub(super) default_acl: Option<Rc<[Acl]>>,
     /// Whether `default_acl` comes from Kafka's setting `zookeeper.set.acl`.
-    pub(super) has_acl_of_kafka: bool,
+    pub(super) uses_kafka_acl: bool,
     /// The server path of the target tree.
     pub(super) root: String,
     /// The quotas above and in the target, with the limits that hold while the command writes.
@@ -138,14 +138,14 @@ impl<'a> WritePlan<'a> {
         session: &'a Session,
         options: &Options,
         root: &str,
-        write: WriteOptions,
+        write_options: WriteOptions,
     ) -> Result<Self, Failure> {
         Ok(Self {
             session,
-            options: write,
+            write_options,
             max_request_bytes: node_limit(options).bytes,
             default_acl: options.default_acl()?.map(Rc::from),
-            has_acl_of_kafka: options.has_acl_of_kafka(),
+            uses_kafka_acl: options.uses_kafka_acl(),
             root: session.client.root().to_server(root).into(),
             reserved: Reserved::in_target(session, root).map_err(|failure| session.add_context(failure))?,
             quotas: Quotas::of_tree(session, root).map_err(|failure| session.add_context(failure))?.found,
@@ -171,7 +171,7 @@ impl<'a> WritePlan<'a> {
     /// Adds a node, after its parent.
     pub(crate) fn add(&mut self, node: Node) -> Result<(), Failure> {
         // `/` always exists, so it is skipped and not treated as a conflict.
-        if node.path == "/" && !self.options.overwrite {
+        if node.path == "/" && !self.write_options.overwrite {
             self.note_ignored_root(node);
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl<'a> WritePlan<'a> {
 
     /// Warns the user if skipping `/` leaves out data or a restrictive ACL.
     fn note_ignored_root(&self, node: Node) {
-        let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
+        let is_protected = node.acl.is_some_and(|acl| !self.write_options.no_acl && !grants_anyone(&acl, Perms::ALL));
         if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
             note("zk: /: the root keeps its data and its access control list (--overwrite replaces them)");
         }
@@ -267,7 +267,7 @@ impl<'a> WritePlan<'a> {
         if self.is_reserved(&node.path) {
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
-        let acl = if self.options.no_acl { None } else { node.acl.map(open_if_empty) };
+        let acl = if self.write_options.no_acl { None } else { node.acl.map(open_if_empty) };
         Ok(Node { path, acl, ..node })
     }
 
@@ -294,13 +294,16 @@ impl<'a> WritePlan<'a> {
         let get_data =
             |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(needs_get_data, get_data) {
+            let has_stat = read.is_ok();
+            found[index] = ExistingNode::from_data_reply(node, read).map_err(|error| fail(node, error))?;
+            let is_overwritten = self.write_options.overwrite && found[index].is_some();
+            if !is_overwritten {
+                continue;
+            }
             // Replacing data needs the `Stat`. If the data is too large or may not be read,
             // `getACL` has to supply it: that returns no data, and `ADMIN` permits it too.
-            let replaces_data = !node.keeps_data;
-            let lacks_stat = replaces_data && read.is_err();
-            found[index] = ExistingNode::from_data_reply(node, read).map_err(|error| fail(node, error))?;
-            let is_overwritten = self.options.overwrite && found[index].is_some();
-            if is_overwritten && (node.acl.is_some() || lacks_stat) {
+            let needs_stat = !node.keeps_data && !has_stat;
+            if node.acl.is_some() || needs_stat {
                 needs_get_acl.push((index, node));
             }
         }
@@ -342,6 +345,7 @@ impl<'a> WritePlan<'a> {
     fn plan_write(&mut self, node: Node, existing: Option<ExistingNode>) -> Result<(), Failure> {
         let is_planned = self.write_index_by_path.contains_key(&*node.path);
         if existing.is_some() || is_planned {
+            // Such a node, a missing parent for example, changes nothing if it exists.
             let only_has_to_exist = node.keeps_data && node.acl.is_none();
             if only_has_to_exist {
                 return Ok(());
@@ -351,7 +355,7 @@ impl<'a> WritePlan<'a> {
         // A server masks password hashes for readers without `ADMIN`. Fill them in from the
         // target's current ACL, and refuse the node if one is still missing.
         let acl = node.acl.map(|acl| with_known_hashes(&acl, existing.as_ref().map_or(&[], |existing| &existing.acl)));
-        if node.hides_hashes && acl.as_deref().is_some_and(has_masked_users) {
+        if node.may_be_masked && acl.as_deref().is_some_and(has_masked_hashes) {
             return Err(self.refusal(
                 &node.path,
                 Exit::NoAuth,
@@ -373,7 +377,7 @@ impl<'a> WritePlan<'a> {
 
     /// Fails unless the command may replace a node that exists or is already planned.
     fn check_replaceable(&self, path: &str, existing: Option<&ExistingNode>) -> Result<(), Failure> {
-        if !self.options.overwrite {
+        if !self.write_options.overwrite {
             return Err(self.refusal(path, Exit::Conflict, "node exists (--overwrite replaces it)"));
         }
         match existing {

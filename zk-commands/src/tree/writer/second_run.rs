@@ -34,18 +34,20 @@ struct ImportedNode<'a> {
 impl ImportedNode<'_> {
     /// Returns whether a second run has the permissions that it needs on this node. `has` tells
     /// whether the run has the given permissions.
+    ///
+    /// Without `ADMIN`, the server hides password hashes, so the ACL seems to differ from the
+    /// file's.
     fn permits_second_run(&self, has: impl Fn(Perms) -> bool) -> bool {
         // With `ADMIN`, the run can grant itself any permission with a temporary ACL entry.
         if has(Perms::ADMIN) {
             return true;
         }
-        // The run only has to see that the node is up to date. If it has nothing else to write
-        // there, it accepts an ACL that matches except for password hashes.
+        // Without a skipped counter, the run only has to see that the node is up to date. It has
+        // nothing to write there, and so ignores hidden hashes.
         if !self.has_skipped_counter {
             return has(Perms::READ);
         }
-        // Without `ADMIN`, the server hides password hashes. The ACL then seems to differ from the
-        // file's, so the run would try to set it again, which needs `ADMIN`.
+        // With a counter to advance, hidden hashes make the run set the ACL, which needs `ADMIN`.
         let has_hashes = self.acl.iter().any(|entry| has_scheme(entry, "digest") || has_scheme(entry, "auth"));
         has(Perms::READ | Perms::CREATE | Perms::DELETE) && !has_hashes
     }

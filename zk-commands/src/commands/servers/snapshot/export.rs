@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-/// ClickHouse Keeper's counters need a correction, based on a zxid. These files are ZooKeeper's.
-const NOT_KEEPER: Option<Zxid> = None;
+/// Only the counters of ClickHouse Keeper need a correction, and these files are ZooKeeper's.
+const NO_KEEPER_CORRECTION: Option<Zxid> = None;
 
 impl Snapshot {
     /// Runs `--export`: prints the subtree at the path `self.below` as a JSON array, then warns
@@ -72,7 +72,7 @@ impl Snapshot {
             }
             let acl = if with_acl { node.acl.as_deref() } else { None };
             // The number that the node's next sequential child would get.
-            let counter = self.counters.then(|| Counter::new(&node.client_stat(), NOT_KEEPER).next_number());
+            let counter = self.counters.then(|| Counter::new(&node.client_stat(), NO_KEEPER_CORRECTION).next_number());
             report.import_problems.add(path, node.data.as_deref(), acl, counter);
             report.add_exported(tree, path, node);
 
@@ -150,15 +150,14 @@ impl<'a> ExportReport<'a> {
     }
 }
 
-/// Finds the sequence counters that would be too low after an import of these nodes.
+/// Returns a finder that has visited all these nodes. It holds the sequence counters that would be
+/// too low after an import.
 fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     // `LagFinder` needs the nodes in depth-first order.
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
-    let mut finder = LagFinder::of_source(NOT_KEEPER);
+    let mut finder = LagFinder::of_source(NO_KEEPER_CORRECTION);
     for (path, node) in nodes {
-        // `LagFinder` compares a tree with its copy. Here, only a later import creates the copy.
-        let existing_copy = None;
-        finder.visit(path, &node.client_stat(), existing_copy);
+        finder.visit_uncopied(path, &node.client_stat());
     }
     finder
 }

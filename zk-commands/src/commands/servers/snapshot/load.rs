@@ -51,8 +51,7 @@ impl LoadedTree {
             }
         }
         let files = Files::find(paths)?;
-        // Only the logs can translate a time into a zxid. A zxid needs no logs if a snapshot ends
-        // exactly there, so `check_moment_reached` tests that case after the replay.
+        // Only the logs can translate a time into a zxid.
         if let Some(time @ Moment::Time(_)) = at {
             if !files.has_logs() {
                 return Err(Failure::new(Exit::Other, NO_LOGS).about(time));

@@ -7,7 +7,7 @@
 
 use std::io::{self, IsTerminal};
 
-use super::{MirroredTrees, quotas::apply_new_limits};
+use super::{MirroredTrees, quotas::assume_source_limits};
 use crate::{
     commands::trees::diff::{difference, limits},
     failure::{About, Exit, Failure, result_after_printing},
@@ -33,6 +33,7 @@ struct Comparison {
     ephemerals: u64,
     /// The number of source nodes whose target path is taken by an ephemeral node.
     blocked_by_ephemerals: usize,
+    /// Whether a node of either tree, or the password hashes in its ACL, could not be read.
     has_unreadable_nodes: bool,
     /// The sequence counters that are lower in the target than in the source.
     counter_lags: Vec<LaggingCounter>,
@@ -122,13 +123,13 @@ impl MirroredTrees<'_> {
         if !self.args.no_quotas {
             comparison.quotas = compare_quotas(self.source, self.target)?;
         }
-        // This writes nothing. It makes the plan check its writes against the source's quota
-        // limits, which the target will have by then.
-        apply_new_limits(&mut plan, &comparison.quotas);
+        assume_source_limits(&mut plan, &comparison.quotas);
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
-        // Both sessions share this count of non-fatal failures.
-        let earlier_failures = self.source.session.failures.count();
+        // The comparison reports a failure here for each unreadable node, and for each path that an
+        // ephemeral node blocks. Both sessions share this count.
+        let failures = &self.source.session.failures;
+        let failures_before = failures.count();
         self.sync_and_compare(|compared| {
             progress.step();
             lag_finder.visit_compared(&compared);
@@ -149,10 +150,8 @@ impl MirroredTrees<'_> {
             }
             Ok(())
         })?;
-        // The comparison reports a failure for each unreadable node, and for each path that an
-        // ephemeral node blocks. Only the former count here.
-        comparison.has_unreadable_nodes =
-            self.source.session.failures.count() > earlier_failures + comparison.blocked_by_ephemerals;
+        let failures_if_all_readable = failures_before + comparison.blocked_by_ephemerals;
+        comparison.has_unreadable_nodes = failures.count() > failures_if_all_readable;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
         comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.in_source));
         Ok((plan, comparison))
@@ -163,8 +162,7 @@ impl MirroredTrees<'_> {
         // A node that seems deleted from the source may have moved below an unreadable node, so
         // deleting its copy could lose data.
         if comparison.has_unreadable_nodes {
-            // This always fails.
-            self.source.session.failures.refuse_incomplete()?;
+            return Err(self.source.session.failures.incomplete_failure());
         }
         self.check_delete_limit(&plan, comparison)?;
         // Ephemeral nodes in the target can block a write or a deletion. `--follow` tolerates them,
@@ -218,6 +216,7 @@ impl MirroredTrees<'_> {
         let facts = format!("the source is {source}, the target {target}: {}", comparison.describe_deletions());
         match self.ask_about_deletions(&facts)? {
             Some(Answer::No) => Err(self.refusal("the deletions were not confirmed")),
+            // No question was asked, as in a script or with `--yes`.
             None if self.replaces_ensemble_with_subtree() => {
                 let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
                 Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"))
@@ -226,7 +225,7 @@ impl MirroredTrees<'_> {
         }
     }
 
-    /// Returns the user's answer, or `None` if no question was asked.
+    /// Returns the user's answer. Asks nothing and returns `None` in a script, or with `--yes`.
     fn ask_about_deletions(&self, facts: &str) -> Result<Option<Answer>, Failure> {
         // A redirected standard error suggests a script, which a question would block. Ask anyway
         // if the target was typed as `/`, because an unset variable may have caused that.
@@ -236,7 +235,6 @@ impl MirroredTrees<'_> {
             return Ok(None);
         }
         let answer_on_timeout = Answer::No;
-        // `confirm` skips the question with `--yes`, or if standard input is not a terminal.
         self.prompt.confirm(facts, answer_on_timeout)
     }
 

@@ -8,7 +8,7 @@ use super::MirroredTrees;
 use crate::{
     failure::{Exit, Failure},
     tree::{
-        acl_entries::{MASKED_ACL, hides_hashes, open_if_empty},
+        acl_entries::{MASKED_ACL, may_be_masked_for, open_if_empty},
         compare::QuotaDifference,
         quotas::QuotaNodes,
         rebase::join_path,
@@ -65,7 +65,9 @@ impl MirroredTrees<'_> {
             return Ok(None);
         }
         match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
-            Ok(acl) if hides_hashes(session, &acl) => Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL))),
+            Ok(acl) if may_be_masked_for(session, &acl) => {
+                Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL)))
+            }
             // ClickHouse Keeper reports the ACL of an open node as empty.
             Ok(acl) => Ok(Some(open_if_empty(acl))),
             Err(failure) => Err(session.add_context(failure)),
@@ -75,7 +77,7 @@ impl MirroredTrees<'_> {
 
 /// Makes `plan` check its writes against the source's limits, because the mirror updates the
 /// target's quotas before it writes nodes.
-pub(super) fn apply_new_limits(plan: &mut WritePlan<'_>, differences: &[QuotaDifference]) {
+pub(super) fn assume_source_limits(plan: &mut WritePlan<'_>, differences: &[QuotaDifference]) {
     for quota in &mut plan.quotas {
         for QuotaDifference { first: source, second: target, .. } in differences {
             if target.as_ref().is_some_and(|target| target.server_path == quota.server_path) {

@@ -46,8 +46,8 @@ impl NewAcl<'_> {
         let mut admin_by_acl = AdminByAcl::new();
         for_each_acl(self.session, self.root, |path, node| match node {
             Some(node) if self.would_set(path, &node, &mut admin_by_acl)? => {
-                // The current ACL keeps the command from listing the children. A real run could
-                // list them after changing the ACL, but a dry run cannot.
+                // A real run could list these children after changing the ACL, but a dry run
+                // cannot.
                 if node.hides_children() {
                     note(format_args!(
                         "zk: {path}: the nodes below would change too, but only the new list shows them"
@@ -78,9 +78,8 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
-        // A node hides its children if its current ACL keeps the command from listing them. It is
-        // changed only if no child would be missed: it has none, or the new ACL could grant `READ`.
-        Ok(!node.hides_children() || self.should_change_unreadable_node(path))
+        // If the current ACL hides the children, the node is changed only if none would be missed.
+        Ok(!node.hides_children() || self.would_miss_no_child(path))
     }
 
     /// Returns whether the command may replace the ACL of a node.

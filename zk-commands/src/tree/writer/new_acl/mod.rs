@@ -63,12 +63,10 @@ impl<'a> NewAcl<'a> {
         Ok(Self { session, root, acl, grants })
     }
 
-    /// Returns whether `-R` should set the ACL of a node whose current ACL denies the command
-    /// `READ`, and so hides the node's children.
-    ///
-    /// It should only if no child would be missed: either the new ACL could grant `READ`, so that
-    /// the command can list the children afterwards, or the node's `Stat` shows no children.
-    fn should_change_unreadable_node(&self, path: &str) -> bool {
+    /// Returns whether `-R` would miss no child by setting the ACL of a node that it cannot read.
+    /// Either the new ACL could grant `READ`, so that the command can list the children afterwards,
+    /// or the node's `Stat` shows no children.
+    fn would_miss_no_child(&self, path: &str) -> bool {
         if self.grants.may_allow(self.acl, Perms::READ) {
             return true;
         }

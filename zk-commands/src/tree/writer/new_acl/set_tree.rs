@@ -97,7 +97,7 @@ impl TreeUpdate<'_> {
                 Ok(stat) => Some(stat),
                 // Change an unreadable node only if no child would be missed: either the new ACL
                 // may grant `READ`, or the node has no children.
-                Err(failure) if is_denied(&failure) && new_acl.should_change_unreadable_node(&path) => None,
+                Err(failure) if is_denied(&failure) && new_acl.would_miss_no_child(&path) => None,
                 Err(failure) => {
                     failures.report(failure);
                     continue;
@@ -151,8 +151,9 @@ impl TreeUpdate<'_> {
     }
 
     /// Resends a `setACL` whose reply was lost. That may not settle the result: if the first
-    /// request has removed the command's `ADMIN` permission, the server refuses the second. This
-    /// then looks for signs of the write, such as an ACL version one higher than the walk has read.
+    /// request has removed the command's `ADMIN` permission, the server refuses the second, and
+    /// `resend` returns `Lost`. This then looks for signs of the write, such as an ACL version one
+    /// higher than the walk has read.
     fn recover_lost_reply(&self, node: &SentNode) -> Result<Stat, Error> {
         let any_version = None;
         match (self.new_acl.resend(&node.path, any_version), node.old_stat) {
