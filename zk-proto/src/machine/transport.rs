@@ -47,7 +47,7 @@ impl<S> Transport<S> {
 
 impl<S: Read + Write> Transport<S> {
     /// Reports a newly connected stream to the machine, and passes it the received bytes. Sets
-    /// `has_delivered` if the machine got input, even if a later read fails.
+    /// `has_delivered`, initially false, if the machine got input, even if a later read fails.
     pub(super) fn receive<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
@@ -127,10 +127,11 @@ impl<S: Read + Write> Transport<S> {
     }
 
     fn deliver<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
-        // If `input` holds part of a large frame, the machine has reserved room for the rest. Fill
-        // that room first, and let the machine take the frame. Appending everything at once could
-        // double the buffer, and a small reply that slices it would then keep all of it alive.
-        let room = if self.input.len() >= READ_BYTES { self.input.capacity() - self.input.len() } else { 0 };
+        // The machine removes whole frames, so this much input is part of a large one. It has
+        // reserved room for the rest: fill only that first. Appending everything could double the
+        // buffer, and a small reply that slices it would then keep all of it alive.
+        let holds_large_frame = self.input.len() >= READ_BYTES;
+        let room = if holds_large_frame { self.input.capacity() - self.input.len() } else { 0 };
         let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
         for part in [fitting, rest].into_iter().filter(|part| !part.is_empty()) {
             self.input.extend_from_slice(part);

@@ -63,7 +63,8 @@ pub struct MultiEntry<B> {
     pub body: B,
 }
 
-/// Defines a multi request or reply: a sequence of entries with bodies of type `$body`.
+/// Defines a multi request or reply: a sequence of entries with bodies of type `$body`. That type
+/// comes from `bodies!`, and also needs a function `from_bare_error`.
 macro_rules! multi {
     ($(#[$meta:meta])* $name:ident, $wire_name:literal, $body:ident) => {
         $(#[$meta])*

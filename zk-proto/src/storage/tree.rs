@@ -36,7 +36,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Tree {
     scope: Scope,
-    knows_all_in_scope: bool,
+    is_whole: bool,
     nodes: BTreeMap<Arc<str>, Node>,
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
     /// The open sessions, with their timeouts in milliseconds.
@@ -116,7 +116,7 @@ impl Tree {
     pub fn unknown(scope: Scope) -> Self {
         Self {
             scope,
-            knows_all_in_scope: false,
+            is_whole: false,
             nodes: BTreeMap::new(),
             ephemerals: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -126,7 +126,7 @@ impl Tree {
 
     /// Creates an empty tree. [Add](Self::add) all items of a snapshot to it.
     pub fn of_snapshot(scope: Scope) -> Self {
-        Self { knows_all_in_scope: true, ..Self::unknown(scope) }
+        Self { is_whole: true, ..Self::unknown(scope) }
     }
 
     /// Creates the tree of a new server, before its first transaction.
@@ -189,12 +189,12 @@ impl Tree {
 
     /// Returns whether all nodes of the [`Scope`] are known, so that a missing one does not exist.
     pub fn is_whole(&self) -> bool {
-        self.knows_all_in_scope
+        self.is_whole
     }
 
     /// Returns whether all nodes of the server are known, as a digest requires.
     pub(super) fn has_all_nodes(&self) -> bool {
-        self.knows_all_in_scope && self.scope == Scope::All
+        self.is_whole && self.scope == Scope::All
     }
 
     /// Applies a transaction, and returns the changes of the tree's nodes, in order.
@@ -235,9 +235,8 @@ impl Tree {
             }
             Txn::CreateSession(txn) => _ = self.sessions.insert(session, txn.timeout_ms),
             Txn::CloseSession(txn) => {
-                // The record, its list and each path in the list are optional.
-                let logged = txn.iter().flat_map(|txn| txn.paths.iter().flatten().flatten());
-                let logged: Vec<Arc<str>> = logged.map(|path| path.as_str().into()).collect();
+                let paths = txn.as_ref().and_then(|txn| txn.paths.as_deref()).unwrap_or_default();
+                let logged: Vec<Arc<str>> = paths.iter().flatten().map(|path| path.as_str().into()).collect();
                 self.close_session(session, record.header.zxid, &logged, changes);
             }
             Txn::Check(_) | Txn::Error(_) | Txn::Multi(_) | Txn::Unknown(_) => {}
@@ -265,12 +264,12 @@ impl Tree {
         parent_cversion: i32,
     ) -> Option<Change> {
         let zxid = record.header.zxid;
-        let exists = self.nodes.contains_key(path);
-        let parent = parent(path)?;
-        match self.nodes.get_mut(parent) {
-            Some(parent) => parent.handle_child_created(zxid, parent_cversion, exists),
+        let is_in_snapshot = self.nodes.contains_key(path);
+        let parent_path = parent(path)?;
+        match self.nodes.get_mut(parent_path) {
+            Some(parent) => parent.handle_child_created(zxid, parent_cversion, is_in_snapshot),
             // A later transaction deletes the parent, and the fuzzy snapshot already lacks it.
-            None if self.knows_all_in_scope && self.scope.contains(parent) => return None,
+            None if self.is_whole && self.scope.contains(parent_path) => return None,
             None => {}
         }
         if !self.scope.contains(path) {
@@ -353,7 +352,7 @@ impl Tree {
         if !self.scope.contains(path) {
             return None;
         }
-        if !self.knows_all_in_scope && !self.nodes.contains_key(path) {
+        if !self.is_whole && !self.nodes.contains_key(path) {
             self.insert(path.into(), Node { data: None, acl: None, stat: StatPersisted::default(), children: 0 });
         }
         self.nodes.get_mut(path)

@@ -64,7 +64,7 @@ pub(super) enum ChannelError {
 
 enum WriteError {
     BufferTooSmall(InsufficientSizeError),
-    Fatal,
+    Exhausted,
 }
 
 impl Channel {
@@ -230,7 +230,7 @@ impl Channel {
             };
             written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
                 Err(EncryptError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
-                Err(EncryptError::EncryptExhausted) => Err(WriteError::Fatal),
+                Err(EncryptError::EncryptExhausted) => Err(WriteError::Exhausted),
                 Ok(written) => Ok(written),
             })?;
             let count = chunk.len();
@@ -247,7 +247,7 @@ impl Channel {
     }
 }
 
-/// Appends one decrypted record. Reserves no more than the pending `ciphertext_bytes` can yield.
+/// Appends one decrypted record. An empty buffer is sized for the pending `ciphertext_bytes`.
 ///
 /// A record may hold the end of a large ZooKeeper frame and the start of the next one. Growing the
 /// buffer would copy the large frame. So this fills it, lets `consume` remove the complete frames,
@@ -277,7 +277,7 @@ fn encode_tls_message(
     let end = write_growing(tls_messages, tls_messages.len(), |room| match data.encode(room) {
         Err(EncodeError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
         // Cannot happen: `write_growing` stops at the first success.
-        Err(EncodeError::AlreadyEncoded) => Err(WriteError::Fatal),
+        Err(EncodeError::AlreadyEncoded) => Err(WriteError::Exhausted),
         Ok(written) => Ok(written),
     })?;
     tls_messages.truncate(end);
@@ -297,7 +297,6 @@ fn write_growing(
             Err(WriteError::BufferTooSmall(size)) if size.required_size > buffer.len() - start => {
                 buffer.resize(start + size.required_size, 0);
             }
-            // In practice, only `EncryptExhausted` gets here.
             Err(_) => return Err(ChannelError::Exhausted),
         }
     }

@@ -1,4 +1,7 @@
 //! Finds the certificate and the private key that belong together.
+//!
+//! Java writes EC keys without their public half, as RFC 5915 allows, but `ring` requires it. Such
+//! a [`PartialEcKey`] is completed from the certificate.
 
 use std::sync::Arc;
 
@@ -37,10 +40,9 @@ pub(super) fn pair_with_key(
     let mut key_error = None;
     for stored in &keys {
         let Some(signer) = load_key(stored, &chain, provider) else {
-            // A `PartialEcKey` loads only with the public key of its own certificate. So unless its
-            // curve is unsupported, this failure means that no certificate matches.
-            let only_lacks_public_key = PartialEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
-            if !only_lacks_public_key {
+            // A partial key on a supported curve is not at fault: no certificate completes it.
+            let lacks_certificate = PartialEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
+            if !lacks_certificate {
                 key_error.get_or_insert_with(|| describe_bad_key(stored));
             }
             continue;
@@ -95,8 +97,7 @@ fn describe_bad_key(key: &PrivateKeyDer<'_>) -> String {
 
 const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
 
-/// The fields of an `ECPrivateKey` without a public key. RFC 5915 allows that, and Java leaves
-/// it out, but `ring` requires it.
+/// The fields of an `ECPrivateKey` without a public key.
 struct PartialEcKey<'a>(&'a [u8]);
 
 impl<'a> PartialEcKey<'a> {

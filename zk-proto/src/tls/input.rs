@@ -110,7 +110,7 @@ impl LoadedFiles {
             // The timeout applies only to pipes and devices.
             return read_limited(&full_path, limit, Duration::ZERO);
         }
-        // A reload has no timeout, and fails here. So below, `path` needs no saved base folder.
+        // Only the first load reads pipes. A reload fails here.
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());
         let contents = read_limited(path, limit, timeout)?;

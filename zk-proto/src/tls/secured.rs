@@ -41,7 +41,7 @@ pub struct Secured<M> {
     machine: M,
     // Boxed, because a process may have a thousand idle sessions without TLS.
     tls: Option<Box<Tls>>,
-    link: Option<Box<TlsLink>>,
+    main: Option<Box<TlsLink>>,
     probe: Option<Box<TlsLink>>,
     last_failure: Option<Box<str>>,
 }
@@ -59,7 +59,7 @@ impl<M: Machine> Secured<M> {
     /// Wraps a machine. Without a TLS configuration, uses plain text, except with servers that
     /// require TLS.
     pub fn new(machine: M, tls: Option<Tls>) -> Self {
-        Self { machine, tls: tls.map(Box::new), link: None, probe: None, last_failure: None }
+        Self { machine, tls: tls.map(Box::new), main: None, probe: None, last_failure: None }
     }
 
     /// Returns the machine.
@@ -93,17 +93,17 @@ impl<M: Machine> Secured<M> {
     }
 
     fn tls_and_machine(&mut self, link: LinkId) -> (Option<&mut TlsLink>, &mut M) {
-        let Self { machine, link: main, probe, .. } = self;
+        let Self { machine, main, probe, .. } = self;
         let tls = [main, probe].into_iter().filter_map(Option::as_deref_mut).find(|tls| tls.link == link);
         (tls, machine)
     }
 
     fn tls_links(&self) -> impl Iterator<Item = &TlsLink> {
-        [&self.link, &self.probe].into_iter().filter_map(Option::as_deref)
+        [&self.main, &self.probe].into_iter().filter_map(Option::as_deref)
     }
 
     fn take_any_error(&mut self) -> Option<(LinkId, ChannelError)> {
-        let mut tls_links = [&mut self.link, &mut self.probe].into_iter().flatten();
+        let mut tls_links = [&mut self.main, &mut self.probe].into_iter().flatten();
         tls_links.find_map(|tls| Some((tls.link, tls.error.take()?)))
     }
 
@@ -115,7 +115,7 @@ impl<M: Machine> Secured<M> {
     }
 
     fn remove_tls(&mut self, link: LinkId) {
-        for tls in [&mut self.link, &mut self.probe] {
+        for tls in [&mut self.main, &mut self.probe] {
             tls.take_if(|tls| tls.link == link);
         }
     }
@@ -150,7 +150,7 @@ impl<M: Machine> Machine for Secured<M> {
         let is_probe = self.machine.wants_probe().is_some_and(|(id, _)| id == link);
         match self.start_tls(&server) {
             Ok(Some(channel)) => {
-                let tls = if is_probe { &mut self.probe } else { &mut self.link };
+                let tls = if is_probe { &mut self.probe } else { &mut self.main };
                 *tls = Some(Box::new(TlsLink { link, channel, error: None }));
                 self.machine.handle_stage(link, Stage::Tls, now);
             }
@@ -169,8 +169,8 @@ impl<M: Machine> Machine for Secured<M> {
         if error.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
-        // The machine must get `handle_connected` before any input. So plaintext that arrives with
-        // the end of the handshake stays in `channel.plaintext`, and is delivered below.
+        // `decrypt` calls this when its buffer is full. The rest is delivered below, and so is
+        // plaintext that comes with the handshake: `handle_connected` must precede any input.
         let mut consume = |plain: &mut BytesMut| {
             if was_established {
                 machine.handle_input(link, plain, now);

@@ -24,8 +24,8 @@ pub(crate) struct BufferPool {
     buffers: VecDeque<PooledBuffer>,
     /// The buffer that was lent last. The caller may have replaced its `input` since.
     lent: Option<Extent>,
-    /// Set by `clear`, until the caller's `input` has been released or replaced too.
-    was_cleared: bool,
+    /// Set by `clear`, which has no access to the caller's `input`.
+    should_free_input: bool,
 }
 
 #[derive(Debug)]
@@ -68,9 +68,8 @@ impl BufferPool {
                 let next = self.reuse_or_allocate(4 + last_frame_bytes);
                 self.lend(next, input);
             }
-        } else if self.was_cleared {
-            self.was_cleared = false;
-            // Finish the work of `clear`, which has no access to `input`.
+        } else if self.should_free_input {
+            self.should_free_input = false;
             if input.capacity() >= LARGE_BYTES {
                 *input = BytesMut::new();
             }
@@ -116,20 +115,20 @@ impl BufferPool {
 
     /// Releases the pooled buffers. A large input buffer is released after the next small frame.
     pub(crate) fn clear(&mut self) {
-        *self = Self { was_cleared: true, ..Self::default() };
+        *self = Self { should_free_input: true, ..Self::default() };
     }
 
     fn lend(&mut self, large: PooledBuffer, input: &mut BytesMut) {
         *input = large.buffer;
         self.lent = Some(Extent { end: end_address(input), total_bytes: large.total_bytes });
-        self.was_cleared = false;
+        self.should_free_input = false;
     }
 
     fn is_lent(&self, buffer: &BytesMut) -> bool {
         self.lent.as_ref().is_some_and(|lent| lent.end == end_address(buffer))
     }
 
-    /// Returns `buffer` to the pool, or drops it if it is not the lent one.
+    /// Ends the loan. Returns `buffer` to the pool if it is the lent one, and else drops it.
     fn take_back(&mut self, mut buffer: BytesMut) {
         let is_lent = self.is_lent(&buffer);
         let Some(Extent { total_bytes, .. }) = self.lent.take() else { return };

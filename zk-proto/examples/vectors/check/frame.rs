@@ -135,6 +135,7 @@ fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String
             let is_under_other = !fields.contains_key(usual) && fields.contains_key(other);
             vec![if is_under_other { other } else { usual }.to_owned()]
         }
+        // The vector may also put any other first record under `header`.
         [first, rest @ ..] if is_header(first) || fields.contains_key("header") => {
             [vec!["header".to_owned()], bodies(rest.len())].concat()
         }
@@ -157,25 +158,30 @@ fn compare_length(fields: &Map<String, Json>, len: usize, failures: &mut Vec<Str
 }
 
 /// Checks that the records account for all bytes and all keys. A vector can also describe the bytes
-/// after the last record, as hex in a separate key.
-fn check_extra_data(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
+/// after the last record, as hex under any other key.
+fn check_extra_data(
+    fields: &Map<String, Json>,
+    json_paths: &[String],
+    trailing_bytes: &[u8],
+    failures: &mut Vec<String>,
+) {
     let is_known = |key: &str| {
         let starts_with_key = |json_path: &String| json_path.split('[').next() == Some(key);
         key == "len" || json_paths.iter().any(starts_with_key)
     };
-    let mut is_rest_expected = false;
+    let mut are_bytes_expected = false;
     for (key, value) in fields.iter().filter(|(key, _)| !is_known(key)) {
         // A vector may write `null` for a header or body that the frame does not have.
         if value.is_null() && (key == "header" || key == "body") {
             continue;
         }
-        if !rest.is_empty() && hex_bytes(value).is_some_and(|bytes| bytes == rest) {
-            is_rest_expected = true;
+        if !trailing_bytes.is_empty() && hex_bytes(value).is_some_and(|bytes| bytes == trailing_bytes) {
+            are_bytes_expected = true;
         } else {
             failures.push(format!("{key}: expected {}, found nothing", excerpt(value)));
         }
     }
-    if !rest.is_empty() && !is_rest_expected {
-        failures.push(format!("{} bytes are left over: {}", rest.len(), super::bytes::hex(rest)));
+    if !trailing_bytes.is_empty() && !are_bytes_expected {
+        failures.push(format!("{} bytes are left over: {}", trailing_bytes.len(), super::bytes::hex(trailing_bytes)));
     }
 }

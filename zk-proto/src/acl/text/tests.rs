@@ -27,11 +27,13 @@ fn invalid_entries_are_refused() {
 
 #[test]
 fn a_list_is_split_between_entries_but_not_at_commas_in_ids() {
+    // In an `auth` entry, a comma belongs to the password only if permissions follow the next
+    // colon.
     let entries = [
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
-        // The password is `p,w`. Its comma ends no entry, because permissions follow the password.
+        // The password is `p,w`.
         "auth:bob:p,w:cdrwa",
-        // The next comma does end this entry: no permissions follow `rw,digest:`.
+        // No password: after the next colon comes `Doe`.
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
         "x509:CN=system:node:b,O=system:nodes:a",

@@ -34,6 +34,7 @@ use super::{Factory, Mechanism, SaslFailure, Step};
 use crate::Server;
 
 pub use directives::{Directives, Malformed, quote};
+use proof::encode as encode_for_hash;
 pub use proof::{Proof, encode, hex};
 
 /// How often the server's nonce was used, which is part of every hash.
@@ -140,7 +141,7 @@ impl Exchange {
             return self.build_response(&challenge, first_offered);
         };
         // Compare it as the server has encoded it.
-        let realm = encode_wire(configured_realm, challenge.is_utf8)?;
+        let realm = encode_for_wire(configured_realm, challenge.is_utf8)?;
         let accepts_any_realm = challenge.realms.is_empty();
         if !accepts_any_realm && !challenge.realms.contains(&realm) {
             return Err("the server does not offer the realm that was configured".into());
@@ -153,11 +154,10 @@ impl Exchange {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
-        // `encode` gives the bytes to hash, and `encode_wire` the bytes to send.
         let proof = Proof {
-            user: &encode(&login.user, challenge.is_utf8).ok_or(NOT_LATIN_1)?,
+            user: &encode_for_hash(&login.user, challenge.is_utf8).ok_or(NOT_LATIN_1)?,
             realm: &recode_for_hash(realm.unwrap_or_default(), challenge.is_utf8),
-            password: &Zeroizing::new(encode(&login.password, challenge.is_utf8).ok_or(NOT_LATIN_1)?),
+            password: &Zeroizing::new(encode_for_hash(&login.password, challenge.is_utf8).ok_or(NOT_LATIN_1)?),
             nonce: &challenge.nonce,
             cnonce: &cnonce,
             nonce_count: NONCE_COUNT,
@@ -168,7 +168,7 @@ impl Exchange {
         if challenge.is_utf8 {
             response.extend_from_slice(b"charset=utf-8,");
         }
-        quote(&mut response, "username", &encode_wire(&login.user, challenge.is_utf8)?);
+        quote(&mut response, "username", &encode_for_wire(&login.user, challenge.is_utf8)?);
         if let Some(realm) = realm {
             quote(&mut response, "realm", realm);
         }
@@ -187,16 +187,16 @@ impl Exchange {
 const NOT_LATIN_1: &str = "user or password is outside of Latin-1, and the server does not do UTF-8";
 
 /// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
-fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
+fn encode_for_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
     // Without UTF-8, the bytes to send are the same as the bytes to hash.
-    if is_utf8 { Ok(text.into()) } else { encode(text, false).ok_or_else(|| NOT_LATIN_1.into()) }
+    if is_utf8 { Ok(text.into()) } else { encode_for_hash(text, false).ok_or_else(|| NOT_LATIN_1.into()) }
 }
 
 /// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
 /// whenever that is possible, even if it is sent as UTF-8.
 fn recode_for_hash(text: &[u8], is_utf8: bool) -> Vec<u8> {
     match core::str::from_utf8(text) {
-        Ok(text) if is_utf8 => encode(text, true).unwrap_or_else(|| text.into()),
+        Ok(text) if is_utf8 => encode_for_hash(text, true).unwrap_or_else(|| text.into()),
         Ok(_) | Err(_) => text.into(),
     }
 }
