@@ -66,10 +66,11 @@ impl Mechanism for Exchange {
         let Ok(state) = self.state.try_lock() else { return false };
         let Some(refused) = &state.credentials else { return false };
         state.login.discard(refused);
-        // A retry helps only if it fetches a newer ticket. Only an in-memory cache can be
-        // discarded: the user's own cache would supply the refused ticket again. And if the cache
-        // is new, this login has only just fetched the ticket.
-        refused.memory_cache.is_some() && !refused.is_cache_new
+        // A retry helps only if it fetches a newer ticket. `discard` leaves the user's own cache as
+        // it is, so that would supply the refused ticket again.
+        let was_cache_discarded = refused.memory_cache.is_some();
+        let was_ticket_just_fetched = refused.is_cache_new;
+        was_cache_discarded && !was_ticket_just_fetched
     }
 }
 
@@ -108,7 +109,7 @@ impl ExchangeState {
         };
         match outcome {
             Ok((step, stage)) => {
-                // Record that this keytab or ticket cache has yielded a ticket for a server.
+                // From now on, `should_retry` knows that the setup is right.
                 self.login.tickets.has_worked.store(true, Ordering::Relaxed);
                 self.stage = stage;
                 step

@@ -68,7 +68,12 @@ impl Logins {
             is_in_use || login.valid_credentials().is_some()
         });
         let login = logins.entry(target.clone()).or_insert_with(|| {
-            Arc::new(LoginState { target, tickets: tickets.clone(), helper: Arc::default(), cached: Mutex::default() })
+            Arc::new(LoginState {
+                target,
+                tickets: tickets.clone(),
+                helper: Arc::default(),
+                last_credentials: Mutex::default(),
+            })
         });
         login.clone()
     }
@@ -87,19 +92,19 @@ pub(crate) struct LoginState {
     pub(crate) tickets: Tickets,
     /// The thread that runs the library's blocking calls.
     pub(crate) helper: Arc<Helper>,
-    cached: Mutex<Option<CachedCredentials>>,
+    last_credentials: Mutex<Option<KeptCredentials>>,
 }
 
 /// Credentials with which a login has obtained a ticket for the server. Uses `SystemTime`, because
 /// tickets expire by the wall clock.
-struct CachedCredentials {
+struct KeptCredentials {
     credentials: Credentials,
     expires_at: SystemTime,
     /// A login starts a refresh if the remaining lifetime is below this.
     refresh_threshold: Duration,
 }
 
-impl CachedCredentials {
+impl KeptCredentials {
     fn remaining(&self) -> Duration {
         self.expires_at.duration_since(SystemTime::now()).unwrap_or_default()
     }
@@ -134,7 +139,7 @@ impl LoginState {
                 // A new handle would need the same unreachable KDCs.
                 Err(failure) if failure.is_kdc_outage() => return Err(failure),
                 // For example, the cache was emptied, or now belongs to another principal.
-                Err(_) => *lock(&self.cached) = None,
+                Err(_) => *lock(&self.last_credentials) = None,
             }
         }
         self.acquire_and_begin()
@@ -142,17 +147,17 @@ impl LoginState {
 
     /// Forgets credentials whose ticket the server has refused. Never changes the user's cache.
     pub(crate) fn discard(&self, refused: &Credentials) {
-        *lock(&self.cached) = None;
+        *lock(&self.last_credentials) = None;
         if let Some(cache) = &refused.memory_cache {
-            self.tickets.discard_cache(cache);
+            self.tickets.memory.discard(cache);
         }
     }
 
-    /// Returns unexpired credentials of an earlier login. Their cache no longer counts as new,
-    /// because it may hold an old ticket by now.
+    /// Returns unexpired credentials of an earlier login. Their ticket may be old by now, so
+    /// `is_cache_new` is false: if the server refuses it, the login retries with a new ticket.
     fn valid_credentials(&self) -> Option<Credentials> {
-        let cached = lock(&self.cached);
-        let valid = cached.as_ref().filter(|cached| !cached.remaining().is_zero())?;
+        let kept = lock(&self.last_credentials);
+        let valid = kept.as_ref().filter(|kept| !kept.remaining().is_zero())?;
         Some(Credentials { is_cache_new: false, ..valid.credentials.clone() })
     }
 
@@ -163,7 +168,7 @@ impl LoginState {
         let _filling = lock(&self.tickets.filling);
         let step = first_step(self.target.import()?, self.tickets.acquire()?)?;
         let lifetime = step.credentials.handle.lifetime().unwrap_or_default();
-        *lock(&self.cached) = SystemTime::now().checked_add(lifetime).map(|expires_at| CachedCredentials {
+        *lock(&self.last_credentials) = SystemTime::now().checked_add(lifetime).map(|expires_at| KeptCredentials {
             credentials: step.credentials.clone(),
             expires_at,
             refresh_threshold: lifetime / 2,
@@ -173,12 +178,12 @@ impl LoginState {
 
     /// Starts a refresh each time the remaining lifetime has halved.
     fn refresh_if_due(self: &Arc<Self>) {
-        let mut cached = lock(&self.cached);
-        let Some(cached) = cached.as_mut() else { return };
-        if cached.remaining() >= cached.refresh_threshold {
+        let mut kept = lock(&self.last_credentials);
+        let Some(kept) = kept.as_mut() else { return };
+        if kept.remaining() >= kept.refresh_threshold {
             return;
         }
-        cached.refresh_threshold = cached.remaining() / 2;
+        kept.refresh_threshold = kept.remaining() / 2;
         let login = self.clone();
         // Not on `helper`, where later logins would queue behind the refresh. After a failure, the
         // old tickets stay. The first login after their expiry reports the cause.

@@ -41,14 +41,33 @@ pub(crate) struct Tickets {
     pub(crate) principal: Option<String>,
     pub(crate) keytab: Option<StoreName>,
     pub(crate) cache: Option<StoreName>,
-    /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
-    /// Clones share the outer `Arc`. `Credentials` hold the inner one, which `discard_cache` swaps.
-    pub(crate) memory: Arc<Mutex<Arc<MemoryCache>>>,
-    /// Held while the library may fill a cache, so that two threads do not overwrite each other's
-    /// tickets.
+    /// Holds the tickets if the settings name a keytab, but no cache.
+    pub(crate) memory: CurrentMemoryCache,
+    /// Keeps two threads from overwriting each other's tickets. A caller of `acquire` holds it if
+    /// the library may fill the cache from a keytab.
     pub(crate) filling: Arc<Mutex<()>>,
     /// Whether this principal, keytab and cache have ever given a ticket for a server.
     pub(crate) has_worked: Arc<AtomicBool>,
+}
+
+/// The in-memory cache that new handles use. It belongs to one keytab and one principal. Clones
+/// share it, and all see when it is replaced.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CurrentMemoryCache(Arc<Mutex<Arc<MemoryCache>>>);
+
+impl CurrentMemoryCache {
+    fn get(&self) -> Arc<MemoryCache> {
+        lock(&self.0).clone()
+    }
+
+    /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
+    pub(crate) fn discard(&self, cache: &Arc<MemoryCache>) {
+        let mut current = lock(&self.0);
+        // Another thread may have replaced `cache` already. Its replacement must stay.
+        if Arc::ptr_eq(&current, cache) {
+            *current = Arc::default();
+        }
+    }
 }
 
 /// The library's handle of a ticket cache.
@@ -112,28 +131,15 @@ impl Tickets {
             let handle = self.acquire_in_cache(store, keytab, cache.name())?;
             Ok(Credentials { handle, memory_cache: Some(cache), is_cache_new })
         };
-        let cache = self.memory_cache();
+        let cache = self.memory.get();
         let credentials = acquire(cache.clone())?;
         if credentials.handle.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
             return Ok(credentials);
         }
         // The tickets have expired. After a failed refresh, the library may wait 30 s before it
         // tries again, but not if the cache is empty. So start over with an empty cache.
-        self.discard_cache(&cache);
-        acquire(self.memory_cache())
-    }
-
-    fn memory_cache(&self) -> Arc<MemoryCache> {
-        lock(&self.memory).clone()
-    }
-
-    /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
-    pub(crate) fn discard_cache(&self, cache: &Arc<MemoryCache>) {
-        let mut current = lock(&self.memory);
-        // Another thread may have replaced `cache` already. Its replacement must stay.
-        if Arc::ptr_eq(&current, cache) {
-            *current = Arc::default();
-        }
+        self.memory.discard(&cache);
+        acquire(self.memory.get())
     }
 
     /// Checks that the environment variables name the configured keytab and cache. `variable` reads
@@ -174,7 +180,7 @@ impl Tickets {
         if !failure.is_ticket_expiry() {
             return None;
         }
-        let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
+        let with_empty_cache = Self { cache: None, memory: CurrentMemoryCache::default(), ..self.clone() };
         let keytab = self.keytab.as_ref().and_then(StoreName::to_c_string);
         let cause = with_empty_cache.acquire_in_memory(store, keytab.as_deref()).err()?;
         if cause.is_kdc_outage() || cause.is_kdc_refusal() { Some(cause) } else { None }

@@ -41,7 +41,8 @@ impl Settings {
     ///
     /// These cause only a [warning](Self::warnings):
     ///
-    /// * names that only have `ACL` (but not `DEFAULT_ACL`) or `AUTHOR`, such as `ZK_ACL`;
+    /// * names whose only such words begin with `ACL` or `AUTHOR`, such as `ZK_ACL`, unless they
+    ///   contain `DEFAULT_ACL`;
     /// * an unknown switch for something that is enabled anyway, such as `ZK_USE_TLS=true` when
     ///   `ZK_TLS_CA` is set.
     ///

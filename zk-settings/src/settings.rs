@@ -113,7 +113,8 @@ pub struct Settings {
     #[serde(deserialize_with = "field::table")]
     pub tls: TlsSettings,
     /// Whether one layer turns TLS on, while the servers come from a lower layer that marks them
-    /// all `tcp://`. TLS would then apply to no server, so `builder` fails.
+    /// all `tcp://`. TLS would then apply to no server, so `builder` fails. Only `or` can tell: if
+    /// `tcp://` is in the same layer as TLS, or in a higher one, it is deliberate.
     #[serde(skip)]
     pub(crate) has_tls_conflict: bool,
     /// Whether `default_acl` comes from `zookeeper.set.acl`.
@@ -126,7 +127,7 @@ pub struct Settings {
 impl Settings {
     /// Takes what these settings do not set from `lower`.
     ///
-    /// Alternatives and opposites replace each other too:
+    /// In each row of this table, a setting in `self` also overrides the other column in `lower`:
     ///
     /// | setting | alternative or opposite |
     /// |---|---|

@@ -30,9 +30,10 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     let servers = server.connect_string();
     let login = || Gssapi::new().host("localhost").keytab(&keytab);
 
-    // Four logins get tickets for the server's old key. Two of the clients stay connected.
+    // Before any key change, four logins get tickets. Two of the clients stay connected.
     let running = adapter.connect(&servers, login()).await.unwrap();
     let with_default_cache = adapter.connect(&servers, login().ticket_cache(realm.default_cache())).await.unwrap();
+    // The library has filled this cache file from the keytab, during that login.
     let users_tickets = fs::read(realm.default_cache()).unwrap();
     let used_before = [login(), login()];
     for gssapi in &used_before {
@@ -41,6 +42,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     // `reused` connects again after the first key change, and `refused_twice` after the second.
     let [reused, refused_twice] = used_before;
 
+    // First key change: the server gets the new key.
     server.stop().unwrap();
     fs::remove_file(&server_keytab).unwrap();
     change_server_key(&kdc, &server_keytab);
@@ -55,7 +57,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     running.timeout(MINUTE, wait_for_auth_failure(&with_default_cache)).await.unwrap();
     assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
 
-    // The server does not get this key, so it refuses new tickets too.
+    // Second key change: the server does not get this key, so it refuses new tickets too.
     change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));
     // A login with a cached ticket dials again with a new one. A fresh login gives up at once.
     for (gssapi, dials) in [(refused_twice, 2), (login(), 1)] {

@@ -48,6 +48,7 @@ fn apparent_key(line: &str) -> Option<&str> {
     if !has_key_syntax || value.is_empty() {
         return None;
     }
+    // A password must not reach an error message, so its key counts even without a dot.
     if key.to_ascii_lowercase().contains("password") {
         return Some(key);
     }
@@ -86,6 +87,7 @@ fn value_is_security_setting(property: &Property) -> bool {
 fn has_further_assignment(property: &Property) -> bool {
     property.raw_value.split_whitespace().any(|word| {
         let Some((key, _)) = word.trim_start_matches(LEADING_PUNCTUATION).split_once('=') else { return false };
+        // Any `-D` option may carry a password.
         let may_show_secret = may_appear_in_errors(property) && key.starts_with("-D");
         let hides_setting = key.contains('.') && is_security_setting(key);
         may_show_secret || hides_setting

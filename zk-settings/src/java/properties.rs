@@ -28,9 +28,10 @@ pub(super) struct Property {
     /// Otherwise such a typo would silently leave TLS off.
     pub(super) intended_key: String,
     pub(super) value: String,
-    /// The value with its escapes.
+    /// The value with its escapes, for the check whether it contains another property.
     pub(super) raw_value: String,
-    /// The further lines that backslashes have joined to the first.
+    /// The further lines that backslashes have joined to the first. One may be a property that was
+    /// joined by accident.
     pub(super) continuations: Vec<String>,
 }
 
@@ -62,11 +63,12 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
 fn guess_intended_key(line: &str, key: &str) -> String {
     // A blank has cut a security key short if the line spells out a prefix that is longer than
-    // `key`. This works even without `=` or `:`, as in `zookeeper.client secure true`.
-    let letters = line.replace(BLANKS, "").replace('.', "");
+    // `key`. For example, `zookeeper.client secure true` becomes `zookeeperclientsecuretrue`, which
+    // begins like `zookeeper.client.secure`.
+    let without_blanks_and_dots = line.replace(BLANKS, "").replace('.', "");
     let broken_prefix = SECURITY_PREFIXES
         .into_iter()
-        .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));
+        .find(|prefix| key.len() < prefix.len() && without_blanks_and_dots.starts_with(&prefix.replace('.', "")));
     if let Some(prefix) = broken_prefix {
         return prefix.to_owned();
     }

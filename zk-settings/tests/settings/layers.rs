@@ -11,9 +11,9 @@ use zk_settings::{Settings, SettingsError};
 
 use crate::{
     security_settings::{
-        ACL, ALIAS, AUTH, CA, CERT, COMMON_NAME, CREATOR_ACL, CRL, IMPLYING_TLS, JAAS, JAVA_TRUST_STORE, KEY_STORE,
-        NAME, NAME_CHECK, NO_COMMON_NAME, NO_NAME_CHECK, ONLY_TRUST_STORE, PASSWORDS, REQUIRING_CREDENTIALS, SASL,
-        SASL_OFF, SASL_ON, SUITES, Setting, TLS_OFF, TLS_ON, VERSIONS,
+        ACCEPT_COMMON_NAME, ACL, ALIAS, AUTH, CA, CERT, CREATOR_ACL, CRL, IMPLYING_TLS, JAAS, KEY_STORE, NAME_CHECK,
+        NO_NAME_CHECK, PASSWORDS, REFUSE_COMMON_NAME, REQUIRING_CREDENTIALS, SASL, SASL_OFF, SASL_ON, SUITES, Setting,
+        TLS_NAME, TLS_OFF, TLS_ON, TRUST_STORE_PATH, TRUST_STORE_PROPERTY, VERSIONS,
     },
     support::{Directory, assert_error_contains, toml},
 };
@@ -120,28 +120,28 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         (ACL, CREATOR_ACL),
         (SASL, JAAS),
         (TLS_ON, TLS_OFF),
-        (CA, ONLY_TRUST_STORE),
+        (CA, TRUST_STORE_PATH),
         (CERT, KEY_STORE),
         // An alias names a key in a key store, so it chooses a store instead of PEM files.
         (CERT, ALIAS),
-        (NAME, NO_NAME_CHECK),
+        (TLS_NAME, NO_NAME_CHECK),
         (NAME_CHECK, NO_NAME_CHECK),
-        (COMMON_NAME, NO_COMMON_NAME),
+        (ACCEPT_COMMON_NAME, REFUSE_COMMON_NAME),
     ];
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
     let over_tls_off = IMPLYING_TLS.map(|setting| (setting, TLS_OFF));
     let one_way = [
-        // `JAVA_TRUST_STORE` exists only in the lowest layer, so it cannot be `higher`. It implies
-        // `accept_common_name`, which must be dropped too.
-        (CA, JAVA_TRUST_STORE),
-        (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
+        // `TRUST_STORE_PROPERTY` exists only in the lowest layer, so it cannot be `higher`. It
+        // implies `accept_common_name`, which must be dropped too.
+        (CA, TRUST_STORE_PROPERTY),
+        (TRUST_STORE_PATH, TRUST_STORE_PROPERTY),
         // `only_a_higher_switch_turns_protection_off` tests `SASL_OFF` over a login.
         (JAAS, SASL_OFF),
         (SASL_OFF, SASL_ON),
         // Setting `accept_common_name` turns the name check back on. The reverse pairs would leave
         // a trace: a higher `NO_NAME_CHECK` does not clear `accept_common_name`.
-        (COMMON_NAME, NO_NAME_CHECK),
-        (NO_COMMON_NAME, NO_NAME_CHECK),
+        (ACCEPT_COMMON_NAME, NO_NAME_CHECK),
+        (REFUSE_COMMON_NAME, NO_NAME_CHECK),
     ];
 
     for (higher, lower) in same.chain(both_ways).chain(over_tls_off).chain(one_way) {
@@ -154,7 +154,7 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
 #[test]
 fn a_lower_setting_stays_in_effect_beside_any_other() {
     let directory = Directory::new("stays");
-    let independent = [AUTH, ACL, JAAS, TLS_ON, CA, KEY_STORE, CRL, NAME, VERSIONS, SUITES];
+    let independent = [AUTH, ACL, JAAS, TLS_ON, CA, KEY_STORE, CRL, TLS_NAME, VERSIONS, SUITES];
 
     for lower in independent {
         let lower_only = resolve_layers(&directory, &[(Layer::Code, lower, "low")]).unwrap().unwrap();

@@ -60,20 +60,22 @@ fn parse_properties(text: &str) -> Result<Settings, SettingsError> {
     Settings::from_properties(text.as_bytes())
 }
 
+/// Asserts that `parsed` has both settings for the name check, and sets them again as TOML would.
+///
+/// A Java trust store only implies `accept_common_name`. `Settings` record that in a private flag,
+/// so they differ from the same settings in TOML until that setting is overridden.
+fn with_explicit_name_checks(parsed: Settings) -> Settings {
+    assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
+    // Overriding only the first would unset the second.
+    toml("tls = { accept_common_name = true, dangerous_without_name_check = true }").or(parsed)
+}
+
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
     // The variants differ in encoding, line endings and white space.
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
-        assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
-        // A Java trust store implies `accept_common_name`, and `parsed` records that in a private
-        // flag. TOML does not set the flag, so the two would differ. Overriding
-        // `accept_common_name` clears the flag.
-        //
-        // That override also drops the conflicting `dangerous_without_name_check`, so `explicit`
-        // sets both. The assertion above has checked their parsed values.
-        let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
-        assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
+        assert_eq!(with_explicit_name_checks(parsed), toml(AS_TOML), "{contents:?}");
     }
 }
 

@@ -44,10 +44,10 @@ const TRUST_STORE: Setting = Setting {
     property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=<value>",
 };
 /// A trust store without `accept_common_name`.
-pub(crate) const ONLY_TRUST_STORE: Setting =
+pub(crate) const TRUST_STORE_PATH: Setting =
     Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
 /// A trust store that is given only in Java properties.
-pub(crate) const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
+pub(crate) const TRUST_STORE_PROPERTY: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
 pub(crate) const CERT: Setting = Setting {
     toml: "tls = { cert = '<value>', key = '<value>' }",
     env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>",
@@ -61,10 +61,10 @@ pub(crate) const KEY_STORE: Setting = Setting {
 pub(crate) const ALIAS: Setting =
     Setting { toml: "tls.key_alias = '<value>'", env: "ZK_TLS_KEY_ALIAS=<value>", property: "" };
 pub(crate) const CRL: Setting = Setting { toml: "tls.crl = '<value>'", env: "ZK_TLS_CRL=<value>", property: "" };
-pub(crate) const NAME: Setting = Setting { toml: "tls.name = '<value>'", env: "ZK_TLS_NAME=<value>", property: "" };
-pub(crate) const COMMON_NAME: Setting =
+pub(crate) const TLS_NAME: Setting = Setting { toml: "tls.name = '<value>'", env: "ZK_TLS_NAME=<value>", property: "" };
+pub(crate) const ACCEPT_COMMON_NAME: Setting =
     Setting { toml: "tls.accept_common_name = true", env: "ZK_TLS_ACCEPT_COMMON_NAME=true", property: "" };
-pub(crate) const NO_COMMON_NAME: Setting = Setting {
+pub(crate) const REFUSE_COMMON_NAME: Setting = Setting {
     toml: "tls = { enabled = true, accept_common_name = false }",
     env: "ZK_TLS=true\nZK_TLS_ACCEPT_COMMON_NAME=false",
     property: "",
@@ -115,4 +115,4 @@ pub(crate) const REQUIRING_CREDENTIALS: [Setting; 6] = [
 ];
 /// Settings that turn TLS on.
 pub(crate) const IMPLYING_TLS: [Setting; 11] =
-    [TLS_ON, CA, TRUST_STORE, CERT, KEY_STORE, ALIAS, CRL, NAME, COMMON_NAME, VERSIONS, SUITES];
+    [TLS_ON, CA, TRUST_STORE, CERT, KEY_STORE, ALIAS, CRL, TLS_NAME, ACCEPT_COMMON_NAME, VERSIONS, SUITES];
