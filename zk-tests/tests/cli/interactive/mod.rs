@@ -1,9 +1,10 @@
 //! `zk` in terminals and shells.
 
 mod completing;
+mod help;
+mod output;
 mod own_shell;
 mod questions;
 mod scripts;
-mod shells;
 mod terminal;
 mod terminal_shell;

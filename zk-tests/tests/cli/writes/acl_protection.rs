@@ -5,6 +5,9 @@
 //! could not create the child. So `zk` adds a *temporary entry* for eve to the ACL, and removes it
 //! at the end.
 //!
+//! An import writes its root alone, then the other nodes, and last the final ACLs, children first.
+//! A leaf needs no temporary entry.
+//!
 //! `ok` asserts that a command succeeds without a warning.
 
 use super::{
@@ -194,20 +197,20 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
 #[test]
 fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
     let (server, zk) = server_with_super_user_and_quotas();
-    let acl = [full_access_for("eve"), "world:anyone:r".into()];
+    let acl = [full_access_for("bob"), "world:anyone:r".into()];
     let paths = ["/", "/a", "/a/b"];
     let export = paths.map(|path| json!({ "path": path, "acl": acl })).into_iter().collect::<Value>().to_string();
     let proxy = proxy_with_reply_hook(server.address(), |op| {
         if op == OpCode::SetAcl { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
     });
-    let line = format!("{AUTH_AS_BOB} --timeout 2s import /t");
+    let line = format!("{AUTH_AS_EVE} --timeout 2s import /t");
     Zk::on(proxy.connect_string()).run_with_stdin(&line, export.clone()).fails(exit::CONNECTION, &["keep an entry"]);
 
-    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
+    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_EVE} import --overwrite /t"), export));
 
     // Two nodes got their final ACL in the first run: the leaf `/t/a/b` when it was created, and
-    // `/t/a` from the `setACL` whose reply was lost. Bob now lacks `ADMIN` on both. He can neither
-    // see eve's hash nor set the ACL again, so the second run leaves them as they are.
+    // `/t/a` from the `setACL` whose reply was lost. Eve now lacks `ADMIN` on both. She can neither
+    // see bob's hash nor set the ACL again, so the second run leaves them as they are.
     assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), acl);

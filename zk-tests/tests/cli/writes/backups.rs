@@ -56,10 +56,8 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
+        // A plain export has no counters in its JSON, and warns of that on stderr.
         let plain = zk.run("export /t");
-        // The `set` commands have raised a data version. The export warns that it is not preserved.
-        zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
-
         assert!(!plain.stdout_text().contains("counter"));
         assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
         // An import of the plain export would have to guess counters from names. It would take the
@@ -67,8 +65,11 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
         // It could guess the counter of `/t/r` from the remaining child, but `/t/q` has none.
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
-        // `/u` comes from the export with `--counters`, so nothing was guessed. Each counter is the
-        // number of children ever created under the original node.
+
+        // With `--counters`, the only warning is about the data version that `set` has raised.
+        zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
+        // Nothing was guessed: each counter is the number of children ever created under the
+        // original.
         for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
             assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
         }
@@ -205,7 +206,8 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
 }
 
 const OPEN: &str = "world:anyone:cdrwa";
-/// Part of the advice for a second run: the steps that `/log` needs, and who may take them.
+/// Part of the advice for a second run: the steps that `/log` needs, and who may take them "before
+/// programs use the tree".
 const CREDENTIALS_ADVICE: &str = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
 
 /// Returns an export of `/log`, whose counter is 20, and `/other`.

@@ -70,7 +70,8 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
         Case { line: "/zookeeper/quota /b", code: exit::USAGE, message: "own nodes" },
     ] {
         let outcome = zk.run(&format!("mv {line}"));
-        // `cp` and `mirror` end their errors with "source)" or "target)", but `mv` does not.
+        // `cp` and `mirror` end an error by naming its side, source or target, in parentheses. `mv`
+        // has only one session, so it must not.
         assert!(!outcome.stderr.contains("target)"), "{outcome}");
         outcome.fails(code, &[message]);
     }
@@ -189,12 +190,12 @@ fn an_acl_change_during_a_move_is_kept_or_reported() {
 }
 
 #[test]
-fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
+fn a_counter_advance_during_a_move_is_kept_or_reported() {
     // Every create advances the parent's counter, even if the child is not sequential.
-    let take = |other: &Client| other.create("/a/q/n", b"").wait().is_ok() && other.delete("/a/q/n").wait().is_ok();
+    let advance = |other: &Client| other.create("/a/q/n", b"").wait().is_ok() && other.delete("/a/q/n").wait().is_ok();
     assert_change_is_kept_or_reported(ConcurrentChange {
-        apply: take,
-        // Two creates and two deletes: one pair by `create_tree`, and one by `take`.
+        apply: advance,
+        // Two creates and two deletes: one pair by `create_tree`, and one by `advance`.
         has_change: |server, path| server.node(path).unwrap().stat.cversion == 4,
         may_be_lost: true,
     });

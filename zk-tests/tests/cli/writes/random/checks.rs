@@ -4,6 +4,14 @@
 //! are unrelated to the copy. No node below `/b` may expose its data through a looser ACL, not even
 //! briefly, because the command can be interrupted at any point. These rules are checked both
 //! during and after the command. If it succeeds, the copy must also be complete.
+//!
+//! The checks use two sets of nodes:
+//!
+//! * The *expected* nodes are those that the command must have written if it succeeds, here the
+//!   copies.
+//! * `may_change` covers the existing nodes that the command may overwrite or delete, here those at
+//!   or below `/b`. For `mv`, it covers the source. A mirror, `rm` and `mv` must delete each such
+//!   node that is not expected.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -27,8 +35,7 @@ fn ensure(holds: bool, path: &str, violation: &str) -> Result<(), String> {
 }
 
 impl Case {
-    /// Checks that no ACL exposes data, and that the command has written only the *expected* nodes:
-    /// those that it must have written if it succeeds.
+    /// Checks that no ACL exposes data, and that the command has written only the expected nodes.
     pub(super) fn check_invariants(&self) -> Result<(), String> {
         self.check_source()?;
         let now = nodes_of(&self.target_server);
@@ -97,8 +104,7 @@ impl Case {
             // These commands work node by node.
             Command::Remove | Command::SetAcls(_) | Command::Create(_) => true,
             // `cp` skips source nodes that it cannot read, copies the rest, and then exits with an
-            // error. The test accepts such a partial copy only if it cannot overwrite existing
-            // nodes.
+            // error. With `--overwrite`, it must refuse before its first write instead.
             Command::Copy { overwrites: false, .. } => has_only_skipped_unreadable_nodes(outcome),
             _ => false,
         }
@@ -158,12 +164,16 @@ impl Case {
 
     /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
     fn is_granted_to_command(&self, acl: &[Acl], perms: Perms) -> bool {
-        // `is_granted_to` needs `scheme:id:`, which is how an entry without permissions prints.
-        let own_id = self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry));
         self.credentials == AUTH_AS_SUPER
-            || own_id.is_some_and(|id| is_granted_to(acl, perms, &id))
+            || self.own_id_prefix().is_some_and(|id| is_granted_to(acl, perms, &id))
             || is_granted_to(acl, perms, "world:anyone")
             || is_granted_to(acl, perms, "ip:")
+    }
+
+    /// Returns `scheme:id:` of the command's credentials.
+    fn own_id_prefix(&self) -> Option<String> {
+        // That is how an entry without permissions prints.
+        self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry))
     }
 
     /// Returns whether `acl` is at most as permissive as `other`. Compares only the permissions in
@@ -223,13 +233,14 @@ fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
     versions(node) == versions(old)
 }
 
-/// Returns the permissions that `acl` grants to the identity of `entry`, directly or indirectly.
+/// Returns the permissions that `acl` grants to the identity of `entry`, itself or through `world`.
+///
+/// `ADMIN` counts as all permissions but `READ`. A command without credentials temporarily adds
+/// write permissions to an entry that has `ADMIN`. That exposes nothing, because those clients
+/// could add the permissions themselves. The command never adds `READ`.
 fn effective_perms(acl: &[Acl], entry: &Acl) -> Perms {
     let applies = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
     let granted = acl.iter().filter(applies).fold(Perms::NONE, |granted, other| granted | other.perms);
-    // A client with `ADMIN` can grant itself any permission, so adding one exposes nothing. A
-    // command without credentials temporarily adds write permissions to such an entry. It never
-    // adds `READ`, so that counts only if the ACL grants it.
     let all_but_read = Perms(!Perms::READ.0);
     if granted.contains(Perms::ADMIN) { granted | all_but_read } else { granted }
 }

@@ -1,4 +1,7 @@
 //! Generates a test case from a seed: random trees on one or two servers, and a `zk` command.
+//!
+//! A node is *copyable* if a command that copies its tree includes it: it is neither ephemeral nor
+//! part of `/zookeeper`.
 
 use zk_blocking::{
     CreateMode,
@@ -185,11 +188,12 @@ enum CommandKind {
 /// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
     // The name `zookeeper` is reserved only at the top level. Elsewhere, it is an ordinary node.
-    // Each name is drawn with a chance of 1 in `one_in`, or a quarter less below the top level.
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
-        let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
+        let is_drawn = random.below(one_in) == 0;
+        // Below the top level, a quarter of the drawn names is dropped again.
+        let is_thinned_out = is_drawn && parent != "/" && random.below(4) == 0;
         let is_reserved = parent == "/" && name == "zookeeper";
-        if is_skipped || is_reserved {
+        if !is_drawn || is_thinned_out || is_reserved {
             continue;
         }
         let mode = match name {
@@ -231,9 +235,9 @@ fn is_directory(nodes: &Nodes, path: &str) -> bool {
 /// Writes the tree at `root` to a directory for `zk upload`, and returns the directory.
 fn write_upload_directory(nodes: &Nodes, root: &str) -> PathBuf {
     let directory = empty_folder("random-upload");
-    for (below, node) in copyable_nodes(nodes, root) {
-        let mut file = directory.join(below.trim_start_matches('/'));
-        if below.is_empty() || is_directory(nodes, &node.path) {
+    for (relative_path, node) in copyable_nodes(nodes, root) {
+        let mut file = directory.join(relative_path.trim_start_matches('/'));
+        if relative_path.is_empty() || is_directory(nodes, &node.path) {
             fs::create_dir_all(&file).unwrap();
             // A node that becomes a directory keeps its own data in this file.
             file.push("zknode.data");
@@ -245,11 +249,11 @@ fn write_upload_directory(nodes: &Nodes, root: &str) -> PathBuf {
 
 /// Writes the tree at `root` to a file for `zk import`, and returns the file's path.
 fn write_export_file(nodes: &Nodes, root: &str, acl_override: &AclOverride) -> String {
-    let entry = |(below, node): (&str, &NodeInfo)| {
+    let entry = |(relative_path, node): (&str, &NodeInfo)| {
         let data = node.data.as_deref().map(String::from_utf8_lossy);
         let acl = if node.path == acl_override.path { &acl_override.acl } else { &node.acl };
         let acl: Vec<_> = acl.iter().map(entry_text).collect();
-        json!({ "path": if below.is_empty() { "/" } else { below }, "data": data, "acl": acl })
+        json!({ "path": if relative_path.is_empty() { "/" } else { relative_path }, "data": data, "acl": acl })
     };
     temp_file("random", copyable_nodes(nodes, root).map(entry).collect::<Value>().to_string().as_bytes())
 }
