@@ -5,8 +5,8 @@
 //!
 //! Directly before each delete, `mv` checks that no other client has changed the node, and stops if
 //! one has. If the node's data changes or it gets a child after that check, the delete fails. Any
-//! other change is lost, such as a new ACL. `mv` reports that loss: the deleting transaction first
-//! writes empty data, which returns the node's final `Stat`.
+//! other change is lost, such as a new ACL. `mv` reports that loss if it may write the node: the
+//! deleting transaction first writes empty data, which returns the node's final `Stat`.
 //!
 //! The help text below calls an ACL a "list".
 

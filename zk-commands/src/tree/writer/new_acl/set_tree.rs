@@ -152,8 +152,8 @@ impl TreeUpdate<'_> {
 
     /// Resends a `setACL` whose reply was lost. That may not settle the result: if the first
     /// request has removed the command's `ADMIN` permission, the server refuses the second, and
-    /// `resend` returns `Lost`. This then looks for signs of the write, such as an ACL version one
-    /// higher than the walk has read.
+    /// `resend` may return `Lost`. This then looks for signs of the write, such as an ACL version
+    /// one higher than the walk has read.
     fn recover_lost_reply(&self, node: &SentNode) -> Result<Stat, Error> {
         let any_version = None;
         match (self.new_acl.resend(&node.path, any_version), node.old_stat) {
