@@ -33,9 +33,7 @@ pub(in crate::session) enum WireMode {
 
 impl<W: Clone> Registry<W> {
     /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
-    ///
-    /// The lookup is valid only for the registry that made it. So call this on the result of
-    /// `Watches::get_or_create()`, not on the empty placeholder that `Watches` has before that.
+    /// The lookup is valid only for the registry that made it.
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
@@ -45,12 +43,14 @@ impl<W: Clone> Registry<W> {
     /// Returns the kinds of watches that the path has once all queued requests have succeeded.
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
-        for watch in self.distinct_watches(path) {
-            // The server still sets a watch that its caller has abandoned, so it can be a carrier.
-            if watch.stage != Stage::Abandoned || watch.kind.is_persistent() {
-                // This differs from `watch.kind` only in the last row of the table above.
-                kinds.insert(watch.requested_kind());
+        for watch in self.one_watch_per_kind_and_state(path) {
+            // The server sets an abandoned watch too, so a persistent one can still be a carrier.
+            let is_abandoned_one_shot = watch.stage == Stage::Abandoned && !watch.kind.is_persistent();
+            if is_abandoned_one_shot {
+                continue;
             }
+            // This differs from `watch.kind` only in the last row of the table above.
+            kinds.insert(watch.requested_kind());
         }
         kinds.union(persistent_kinds(self.paths.get(path).on_server))
     }
@@ -62,7 +62,7 @@ impl<W: Clone> Registry<W> {
             return WireMode::AsRequested;
         }
         match kind {
-            WatchKind::Persistent if self.server_keeps_all_modes => WireMode::AsRequested,
+            WatchKind::Persistent if self.server_keeps_all_kinds => WireMode::AsRequested,
             WatchKind::Persistent => WireMode::Recursive,
             _ => WireMode::WithoutFlag,
         }
@@ -93,22 +93,29 @@ impl<W: Clone> Registry<W> {
     /// withdraws it.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
-        let is_carrier = watch.kind.is_persistent() && self.distinct_watches(watch.path).any(Watch::needs_carrier);
-        // A child watch that was queued after a recursive watch has kept its watch flag, so it can
-        // replace a persistent watch. The session must then derive the persistent watch's child
-        // events from the recursive watch.
-        let is_recursive = watch.requested_kind() == WatchKind::PersistentRecursive;
-        is_carrier || (is_recursive && self.child_watch_would_replace_persistent(watch.path))
+        let carries_unanswered_read = watch.kind.is_persistent() && self.has_watch(watch.path, Watch::needs_carrier);
+        carries_unanswered_read || self.must_supply_child_events(watch)
     }
 
-    fn child_watch_would_replace_persistent(&self, path: PathKey) -> bool {
-        self.will_be_set(path, WatchKind::Child)
+    /// Returns whether `watch` is the recursive watch of this sequence:
+    ///
+    /// 1. `/a` has a persistent watch.
+    /// 2. A caller queues a recursive watch on `/a`.
+    /// 3. Another queues a `getChildren /a`. By the table above, it keeps its watch flag.
+    /// 4. The first caller withdraws the recursive watch.
+    ///
+    /// The `getChildren` will replace the persistent watch in the child table. The session can make
+    /// up for the lost child events only from a recursive watch, so it must still send that one.
+    fn must_supply_child_events(&self, watch: &Watch<W>) -> bool {
+        let path = watch.path;
+        watch.requested_kind() == WatchKind::PersistentRecursive
+            && self.will_be_set(path, WatchKind::Child)
             && (self.paths.get(path).on_server.contains(List::Persistent)
                 || self.will_be_set(path, WatchKind::Persistent))
     }
 
     /// Returns whether an unanswered request asks the server for a watch of this kind.
     fn will_be_set(&self, path: PathKey, kind: WatchKind) -> bool {
-        self.distinct_watches(path).any(|watch| watch.kind == kind && watch.stage != Stage::Confirmed && !watch.carried)
+        self.has_watch(path, |watch| watch.kind == kind && watch.stage != Stage::Confirmed && !watch.carried)
     }
 }

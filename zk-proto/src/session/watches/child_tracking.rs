@@ -2,20 +2,20 @@
 //!
 //! Suppose that `/a` has a persistent and a recursive watch. A server before 3.9 keeps only the
 //! recursive one (ZOOKEEPER-4466), which gets no `NodeChildrenChanged`. So the session *derives*
-//! that event for `/a` from the creation or deletion of `/a/b`. But the server reports those only
-//! if the session may read `/a/b`. The persistent watch needed only the permission to read `/a`.
+//! that event for `/a` from the creation or deletion of a child. But the server reports those only
+//! for children that the session may read. To notice the others too, a [`ChildTracker`] keeps a
+//! one-shot child watch on `/a`. For example:
 //!
-//! To notice unreadable children too, a [`ChildTracker`] keeps a one-shot child watch on `/a`. Each
-//! time that watch fires, the tracker:
-//!
-//! 1. sends `exists /a`;
-//! 2. checks the `cversion`. If it has risen by 3 but only 2 changes were reported, one was missed,
-//!    and the tracker emits an event;
-//! 3. sets the child watch again, by a `setWatches` with the `pzxid` of the reply. If the child
+//! 1. `/a/b` is created. The server sends `NodeCreated /a/b`, and the session derives an event.
+//! 2. The child watch fires for the same change. The tracker suppresses this duplicate.
+//! 3. The unreadable `/a/c` is created. No watch reports that.
+//! 4. The tracker sends `exists /a`. The `cversion` has risen by 2, but only 1 change was reported,
+//!    so the tracker emits an event.
+//! 5. It sets the child watch again, by a `setWatches` with the `pzxid` of the reply. If the child
 //!    list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
 //!
-//! A 3.9 server keeps both watches. But the session learns that (`server_keeps_all_modes`) only
-//! from the first event with a zxid, so it may have started trackers by then.
+//! Since 3.9, a server keeps both watches. But the session learns the version only from the first
+//! event with a zxid, so it may have started trackers by then.
 
 use alloc::sync::Arc;
 
@@ -92,13 +92,10 @@ impl<W: Clone> Registry<W> {
     /// Starts a tracker if a recursive watch may have replaced a persistent one on `path`. All
     /// changes up to `baseline` have been reported.
     pub(super) fn track_children_if_replaced(&mut self, path: PathKey, baseline: Zxid) {
-        let is_replaced = !self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Recursive);
+        let is_replaced = !self.server_keeps_all_kinds && self.paths.get(path).on_server.contains(List::Recursive);
         let is_active_persistent =
             |watch: &Watch<W>| watch.kind == WatchKind::Persistent && watch.stage == Stage::Confirmed;
-        if !is_replaced
-            || self.child_trackers.contains_key(&path)
-            || !self.distinct_watches(path).any(is_active_persistent)
-        {
+        if !is_replaced || self.child_trackers.contains_key(&path) || !self.has_watch(path, is_active_persistent) {
             return;
         }
         self.last_tracker_generation = self.last_tracker_generation.wrapping_add(1);
@@ -114,7 +111,7 @@ impl<W: Clone> Registry<W> {
     pub(super) fn stop_tracking_children_if_unused(&mut self, path: PathKey) {
         let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
         // Most sessions have no trackers, and skip the search.
-        if !self.child_trackers.is_empty() && !self.distinct_watches(path).any(is_persistent) {
+        if !self.child_trackers.is_empty() && !self.has_watch(path, is_persistent) {
             self.child_trackers.remove(&path);
         }
     }
@@ -189,28 +186,23 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Updates the tracker of `path`, if any, for an event that the server has sent for that path.
-    /// Returns whether the path's persistent watches get the event.
+    /// Returns whether the path's persistent watches get the event. One-shot watches always do.
     ///
-    /// `was_derived` says that the session has derived a `NodeChildrenChanged` for `path` from the
-    /// previous event. The child watch then reports the same change a second time.
-    pub(super) fn track_event(
+    /// `follows_derived_event` is true in step 2 of the example above.
+    pub(super) fn track_and_deduplicate(
         &mut self,
         kind: WatchedEventKind,
         path: PathKey,
         zxid: Option<Zxid>,
-        was_derived: bool,
+        follows_derived_event: bool,
     ) -> PersistentDelivery {
-        if self.server_notifies_persistent(path) {
-            // No tracker is needed. A catch-up event can still arrive after its tracker is gone.
+        if self.server_keeps_persistent_watch(path) {
+            // Nothing was replaced: the server itself sends all events of the persistent watch.
             self.child_trackers.remove(&path);
-            return if self.is_catch_up_event(kind, zxid) {
-                PersistentDelivery::Suppress
-            } else {
-                PersistentDelivery::Deliver
-            };
+            return self.suppress_if_catch_up(kind, zxid);
         }
         match kind {
-            WatchedEventKind::NodeChildrenChanged => return self.track_children_changed(path, was_derived),
+            WatchedEventKind::NodeChildrenChanged => return self.track_child_event(path, follows_derived_event),
             WatchedEventKind::NodeCreated => self.track_creation(path),
             WatchedEventKind::NodeDeleted => self.track_deletion(path),
             WatchedEventKind::NodeDataChanged | WatchedEventKind::Resync | WatchedEventKind::Unsupported => {}
@@ -218,17 +210,23 @@ impl<W: Clone> Registry<W> {
         PersistentDelivery::Deliver
     }
 
-    /// Detects the catch-up event of a tracker's child watch. If the server sends zxids, only
-    /// catch-up events lack one. The persistent watch has had its own event for that change.
-    fn is_catch_up_event(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> bool {
-        kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() && self.events_have_zxid
+    /// Hides the catch-up event of a child watch from a persistent watch that the server keeps. No
+    /// change is lost: that watch has had its own event or, after a reconnect, a `Resync`.
+    fn suppress_if_catch_up(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> PersistentDelivery {
+        // Since 3.9, only catch-up events lack a zxid. On ClickHouse Keeper, all events do.
+        let is_catch_up = self.events_have_zxid && zxid.is_none();
+        if kind == WatchedEventKind::NodeChildrenChanged && is_catch_up {
+            PersistentDelivery::Suppress
+        } else {
+            PersistentDelivery::Deliver
+        }
     }
 
-    fn track_children_changed(&mut self, path: PathKey, was_derived: bool) -> PersistentDelivery {
+    fn track_child_event(&mut self, path: PathKey, follows_derived_event: bool) -> PersistentDelivery {
         // Unless the child watch is `Set`, this may be a late or catch-up event for a change that
         // was already reported.
-        let may_be_duplicate =
-            was_derived || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
+        let may_be_duplicate = follows_derived_event
+            || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
         if may_be_duplicate {
             // If it was not a duplicate, the reply to the `exists` reveals the missed change.
             self.schedule_exists(path);

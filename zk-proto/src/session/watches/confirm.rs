@@ -1,13 +1,16 @@
 //! Records a watch as set when its request has succeeded.
 //!
 //! Before 3.9, a server has two watch tables, data and child. A persistent or recursive watch is in
-//! both. Each table keeps one watch per path, the last one set (ZOOKEEPER-4466). So a read omits
-//! its watch flag if a persistent or recursive watch can supply its event. That watch is the
-//! *carrier*, and the read's watch is *carried*.
+//! both. Each table keeps one watch per path, the last one set (ZOOKEEPER-4466). So the session
+//! avoids setting a watch whose events an existing one can supply. The new watch is then *carried*,
+//! and the existing one is its *carrier*:
+//!
+//! * Beside a persistent watch, a `getData` is sent without its watch flag.
+//! * Beside a recursive watch, the `addWatch` for a persistent watch asks for a recursive one.
 //!
 //! After the reply, the server can lack a watch in three cases:
 //!
-//! * The watch was to be carried, but its carrier is gone. The session sets it after all.
+//! * A read's watch was to be carried, but its carrier is gone. The session sets it after all.
 //! * A new recursive watch has replaced a child watch. The session sets the child watch again. That
 //!   does no harm to the recursive watch, which needs only its entry in the data table.
 //! * A recursive watch has taken the place of a persistent one. The session then starts
@@ -33,15 +36,14 @@ pub(super) struct FollowUp {
 type MissingWatch = (Arc<str>, WatchKind);
 
 impl<W: Clone> Registry<W> {
-    /// Handles the successful reply for watch `id`. `kind` differs from the watch's kind only for
-    /// an `exists`, where it depends on whether the node was found.
+    /// Handles the successful reply for watch `id`. `kind` is the watch's final kind: an `exists`
+    /// sets a `Data` or an `Exist` watch, depending on whether it has found the node.
     pub(super) fn confirm(&mut self, id: WatchId, kind: WatchKind, last_zxid: Zxid) -> FollowUp {
         let Some(pending) = self.slots.get(id) else { return FollowUp::default() };
         let &Watch { path, carried, stage, .. } = pending;
-        // A persistent watch that a recursive one carries was requested as recursive.
-        let requested_kind = pending.requested_kind();
         // The server sets a watch even if its caller has abandoned it before the reply.
         let is_wanted = stage != Stage::Abandoned;
+        let requested_kind = pending.requested_kind();
         self.change(id, path, |watch| {
             watch.kind = kind;
             if is_wanted {
@@ -50,7 +52,7 @@ impl<W: Clone> Registry<W> {
         });
 
         let missing = if kind.is_persistent() {
-            self.confirm_persistent(path, requested_kind, is_wanted, last_zxid)
+            self.confirm_add_watch(path, requested_kind, is_wanted, last_zxid)
         } else if !carried {
             // The usual case: the read has set its own watch.
             self.paths.get_mut(path).on_server.insert(List::of(kind));
@@ -59,19 +61,21 @@ impl<W: Clone> Registry<W> {
             self.change(id, path, |watch| watch.carried = false);
             Some(self.mark_as_set(path, kind))
         } else {
-            // The watch is still carried, or no longer wanted.
+            // Still carried, or no longer wanted.
             None
         };
 
         if is_wanted {
             return FollowUp { unused: None, missing };
         }
+        // This removes only the caller's record. The server's watch stays while it carries others.
         self.remove(id, path);
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Records a persistent or recursive watch. Returns the child watch that it replaced, if any.
-    fn confirm_persistent(
+    /// Records the watch that an `addWatch` has set. `requested_kind` is recursive for a carried
+    /// persistent watch (see above). Returns the child watch that it has replaced, if any.
+    fn confirm_add_watch(
         &mut self,
         path: PathKey,
         requested_kind: WatchKind,
@@ -82,7 +86,7 @@ impl<W: Clone> Registry<W> {
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
         // Before 3.9, even an abandoned watch has replaced the path's others, and must carry them.
-        let becomes_carrier = is_wanted || !self.server_keeps_all_modes;
+        let becomes_carrier = is_wanted || !self.server_keeps_all_kinds;
         let missing = if becomes_carrier { self.start_carrying(path, requested_kind) } else { None };
         self.track_children_if_replaced(path, last_zxid);
         missing
@@ -97,16 +101,15 @@ impl<W: Clone> Registry<W> {
     /// Lets a new persistent or recursive watch carry the confirmed watches of its path. Returns
     /// the child watch to set again, if any.
     fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
-        let replaces_child_watch = carrier == WatchKind::PersistentRecursive && !self.server_keeps_all_modes;
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |watch| {
-            if watch.kind == WatchKind::Child && replaces_child_watch {
-                // If a persistent watch has carried it so far, that one is replaced too.
-                return false;
-            }
-            watch.carried || can_carry(KindSet::of(carrier), watch.kind)
-        });
+        let replaces_child_watch = carrier == WatchKind::PersistentRecursive && !self.server_keeps_all_kinds;
+        let is_now_carried = |watch: &Watch<W>| match watch.kind {
+            // A recursive watch cannot carry a child watch, and has replaced any earlier carrier.
+            WatchKind::Child if replaces_child_watch => false,
+            kind => watch.carried || can_carry(KindSet::of(carrier), kind),
+        };
+        self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, is_now_carried);
         let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
-        let lacks_child_watch = replaces_child_watch && self.distinct_watches(path).any(is_confirmed_child);
+        let lacks_child_watch = replaces_child_watch && self.has_watch(path, is_confirmed_child);
         lacks_child_watch.then(|| self.mark_as_set(path, WatchKind::Child))
     }
 
@@ -115,7 +118,6 @@ impl<W: Clone> Registry<W> {
         // An abandoned request counts too, because the server still sets its watch.
         let is_pending_carrier =
             |watch: &Watch<W>| watch.stage != Stage::Confirmed && can_carry(KindSet::of(watch.requested_kind()), kind);
-        can_carry(persistent_kinds(self.paths.get(path).on_server), kind)
-            || self.distinct_watches(path).any(is_pending_carrier)
+        can_carry(persistent_kinds(self.paths.get(path).on_server), kind) || self.has_watch(path, is_pending_carrier)
     }
 }

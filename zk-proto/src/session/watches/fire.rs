@@ -6,9 +6,9 @@
 //! 2. the recursive watches on `/a/b`, `/a` and `/`;
 //! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
 //!
-//! Step 3 exists because a recursive watch gets no `NodeChildrenChanged`, and before 3.9 it
-//! replaces a persistent watch on the same path. A persistent watch that may have been replaced is
-//! marked as `carried`.
+//! Step 3 exists because, before 3.9, a recursive watch replaces the server's other watches on its
+//! path, but gets no `NodeChildrenChanged`. If the server does have a child watch on `/a`, its next
+//! event is a `NodeChildrenChanged` for the same deletion. A persistent watch must not get both.
 
 use super::{
     PathKey, Registry, Removal, Watch,
@@ -51,7 +51,9 @@ impl<W: Clone> Registry<W> {
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
         if zxid.is_some() {
-            self.note_event_with_zxid();
+            // Only 3.9 and later send zxids. Such a server never replaces one watch with another.
+            self.events_have_zxid = true;
+            self.server_keeps_all_kinds = true;
         }
         let event = ServerEvent { kind, path: server_path, zxid };
         let removal = self.notify_own_path(event, may_be_catch_up, &mut notify);
@@ -74,18 +76,18 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        let previous_derived_path = self.derived_event_path.take();
+        // Step 3 of the previous event may have set this.
+        let last_event_derived_for = self.last_event_derived_for.take();
         let key = self.paths.find(event.path)?;
         if !may_be_catch_up {
             // The event has used up the server's one-shot watches.
             self.paths.get_mut(key).on_server.remove_all(fired_lists(event.kind));
         }
-        // If the path has a child watch, the server sends its own `NodeChildrenChanged` after the
-        // event from which step 3 has derived one. Persistent watches must not get both.
-        let follows_derived_event = previous_derived_path == Some(key);
-        let delivery = self.track_event(event.kind, key, event.zxid, follows_derived_event);
+        let follows_derived_event = last_event_derived_for == Some(key);
+        let persistent_delivery = self.track_and_deduplicate(event.kind, key, event.zxid, follows_derived_event);
         let gets_event = |watch: &Watch<W>| {
-            let is_duplicate = watch.kind == WatchKind::Persistent && delivery == PersistentDelivery::Suppress;
+            let is_duplicate =
+                watch.kind == WatchKind::Persistent && persistent_delivery == PersistentDelivery::Suppress;
             receives(watch.kind, event.kind) && !is_duplicate
         };
         self.notify_path(event, key, gets_event, notify)
@@ -118,20 +120,21 @@ impl<W: Clone> Registry<W> {
         }
         // The child's creation or deletion also fires the server's child watch.
         record.on_server.remove(List::Child);
-        let server_notifies_persistent = self.server_notifies_persistent(key);
-        let kind = WatchedEventKind::NodeChildrenChanged;
+        // A server that has kept the persistent watch sends it a `NodeChildrenChanged` itself.
+        let derives_for_persistent = !self.server_keeps_persistent_watch(key);
+        if derives_for_persistent {
+            self.last_event_derived_for = Some(key);
+            self.track_reported_change(key);
+        }
         let gets_event = |watch: &Watch<W>| match watch.kind {
             // The server may lack this watch: a new recursive watch replaces it, until the session
             // has set it again.
             WatchKind::Child => true,
-            WatchKind::Persistent => watch.carried && !server_notifies_persistent,
+            // `carried` marks the watches that rely on the recursive one.
+            WatchKind::Persistent => derives_for_persistent && watch.carried,
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
-        if !server_notifies_persistent {
-            self.derived_event_path = Some(key);
-            // `child_tracking` counts the reported changes, to detect missed ones.
-            self.track_reported_change(key);
-        }
+        let kind = WatchedEventKind::NodeChildrenChanged;
         self.notify_path(ServerEvent { kind, path: &Text::from(server_path), zxid }, key, gets_event, &mut notify)
     }
 

@@ -66,8 +66,8 @@ pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
         // A recursive watch omits the children that the session may not read. Before 3.9, it may
         // also have replaced the persistent watch (ZOOKEEPER-4466).
         WatchKind::Child => persistent && !recursive,
-        // A forced exception: those children are omitted here too, but a server before 3.9 cannot
-        // keep both watches. `child_tracking` supplies the omitted events.
+        // Before 3.9, a server cannot keep both, so the recursive watch must carry this one. It
+        // omits unreadable children, whose events `child_tracking` supplies.
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }

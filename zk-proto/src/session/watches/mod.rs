@@ -9,10 +9,9 @@
 //! the data of `/a`, the registry has three watches, but `/a` is on the server's data list only
 //! once. So the registry also records which lists each path is on.
 //!
-//! Before 3.9, a server stores these lists in only two tables, data and child. A persistent or
-//! recursive watch is in both. Each table keeps one watch per path, the last one set
-//! (ZOOKEEPER-4466). So where a persistent or recursive watch can supply a new watch's events, the
-//! session does not set the new one on the server. The existing watch *carries* it.
+//! Before 3.9, setting a watch can replace another on the same path (ZOOKEEPER-4466). So where a
+//! persistent or recursive watch can supply a new watch's events, the session does not set the new
+//! one on the server. The existing watch *carries* it.
 //!
 //! * [`adding`] requests a watch, [`confirm`] handles the reply, and [`removal`] removes it.
 //! * [`fire`] finds the watches that get an event.
@@ -84,14 +83,15 @@ impl<W> Deref for Watches<W> {
 
 /// `W` is the caller's handle for a watch, which is returned with each event.
 pub(super) struct Registry<W> {
-    /// The callers' watches, by `WatchId`.
+    /// The callers' watches, by `WatchId`. Those of a path are linked in groups of the same kind
+    /// and state, so a change to a watch also needs its path.
     slots: Slots<W>,
     /// For each path, its watches and the server's lists that it is on.
     paths: Paths,
     recursive: RecursiveWatches,
     /// Whether the server is known to keep all kinds of watches on one path: ZooKeeper since 3.9,
     /// and ClickHouse Keeper.
-    server_keeps_all_modes: bool,
+    server_keeps_all_kinds: bool,
     /// Whether the server sends zxids in events: ZooKeeper since 3.9, but not ClickHouse Keeper.
     events_have_zxid: bool,
     /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
@@ -108,7 +108,7 @@ pub(super) struct Registry<W> {
     trackers_to_check: Vec<TrackerId>,
     /// If the previous event was about a child, and the session derived a `NodeChildrenChanged`
     /// from it, this is the parent. The server's own event for that change is then a duplicate.
-    derived_event_path: Option<PathKey>,
+    last_event_derived_for: Option<PathKey>,
 }
 
 /// A summary of all recursive watches. If there is none, no ancestors need to be searched.
@@ -125,14 +125,14 @@ impl<W> Registry<W> {
             slots: Slots::new(),
             paths: Paths::new(key),
             recursive: RecursiveWatches { count: 0, max_path_len: 0 },
-            server_keeps_all_modes: false,
+            server_keeps_all_kinds: false,
             events_have_zxid: false,
             persistent_unsupported: false,
             oldest_unrestored_zxid: None,
             child_trackers: BTreeMap::new(),
             last_tracker_generation: 0,
             trackers_to_check: Vec::new(),
-            derived_event_path: None,
+            last_event_derived_for: None,
         }
     }
 }
@@ -144,7 +144,7 @@ impl<W: Clone> Registry<W> {
         self.slots.clear();
         self.paths.clear();
         self.recursive = RecursiveWatches::default();
-        self.server_keeps_all_modes = false;
+        self.server_keeps_all_kinds = false;
         self.events_have_zxid = false;
         self.oldest_unrestored_zxid = None;
         self.clear_trackers();
@@ -191,14 +191,8 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    pub(super) fn set_server_keeps_all_modes(&mut self) {
-        self.server_keeps_all_modes = true;
-    }
-
-    /// Notes an event with a zxid, which shows that the server is 3.9 or later.
-    fn note_event_with_zxid(&mut self) {
-        self.server_keeps_all_modes = true;
-        self.events_have_zxid = true;
+    pub(super) fn set_server_keeps_all_kinds(&mut self) {
+        self.server_keeps_all_kinds = true;
     }
 
     /// Returns the last transaction for which no watch has missed an event. At most `last_zxid`.
@@ -208,7 +202,7 @@ impl<W: Clone> Registry<W> {
 
     /// Records a disconnect, with which the server has forgotten all watches.
     pub(super) fn link_lost(&mut self, oldest_unrestored_zxid: Option<Zxid>) {
-        self.server_keeps_all_modes = false;
+        self.server_keeps_all_kinds = false;
         self.events_have_zxid = false;
         self.oldest_unrestored_zxid = oldest_unrestored_zxid;
         self.clear_trackers();
@@ -216,15 +210,10 @@ impl<W: Clone> Registry<W> {
         while let Some((path, next)) = self.paths.next(from) {
             let record = self.paths.get_mut(path);
             record.on_server = ListSet::EMPTY;
-            record.removal_throttled = ListSet::EMPTY;
+            record.maybe_on_server = ListSet::EMPTY;
             self.forget_path_if_unused(path);
             from = next;
         }
-    }
-
-    /// Returns a cursor for `next_persistent`, or `None` if there is no confirmed persistent watch.
-    pub(super) fn persistent_cursor(&self) -> Option<usize> {
-        self.next_persistent(0).is_some().then_some(0)
     }
 
     /// Iterates over the confirmed persistent watches. `from` is a cursor that starts at 0. Returns
@@ -254,19 +243,25 @@ impl<W: Clone> Registry<W> {
         dropped
     }
 
-    /// Returns whether the server has a persistent watch on `path` that no other watch replaces.
-    fn server_notifies_persistent(&self, path: PathKey) -> bool {
-        self.server_keeps_all_modes && self.paths.get(path).on_server.contains(List::Persistent)
+    /// Returns whether the server is sure to have a persistent watch on `path`, and thus to send
+    /// all its events. Before 3.9 it never is, because another watch may have replaced that one.
+    fn server_keeps_persistent_watch(&self, path: PathKey) -> bool {
+        self.server_keeps_all_kinds && self.paths.get(path).on_server.contains(List::Persistent)
     }
 
     fn clear_trackers(&mut self) {
         self.child_trackers.clear();
         self.trackers_to_check.clear();
-        self.derived_event_path = None;
+        self.last_event_derived_for = None;
     }
 
-    /// Returns a path's watches. Of several with the same kind and state, returns only one.
-    fn distinct_watches(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
+    /// Returns whether a watch on `path` matches. `is_match` may test only its kind and state.
+    fn has_watch(&self, path: PathKey, is_match: impl FnMut(&Watch<W>) -> bool) -> bool {
+        self.one_watch_per_kind_and_state(path).any(is_match)
+    }
+
+    /// The state of a watch is its `stage` and its `carried` flag.
+    fn one_watch_per_kind_and_state(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }
 
@@ -290,12 +285,12 @@ impl<W: Clone> Registry<W> {
     /// have a watch whose removal it has throttled.
     fn forget_path_if_unused(&mut self, path: PathKey) {
         let record = self.paths.get(path);
-        if record.watches.is_empty() && record.on_server.is_empty() && record.removal_throttled.is_empty() {
+        if record.watches.is_empty() && record.on_server.is_empty() && record.maybe_on_server.is_empty() {
             self.paths.forget(path);
             self.child_trackers.remove(&path);
             // Another path may get the same key.
-            if self.derived_event_path == Some(path) {
-                self.derived_event_path = None;
+            if self.last_event_derived_for == Some(path) {
+                self.last_event_derived_for = None;
             }
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct PathRecord {
     pub(super) on_server: ListSet,
     /// The lists for which the server has throttled a `removeWatches`. They may or may not still
     /// have this path.
-    pub(super) removal_throttled: ListSet,
+    pub(super) maybe_on_server: ListSet,
     /// False while the record is on the free list.
     is_taken: bool,
 }
@@ -99,7 +99,7 @@ impl Paths {
             len,
             watches: Chain::EMPTY,
             on_server: ListSet::EMPTY,
-            removal_throttled: ListSet::EMPTY,
+            maybe_on_server: ListSet::EMPTY,
             is_taken: true,
         };
         let number = match self.records.get_mut(self.free as usize) {

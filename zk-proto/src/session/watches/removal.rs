@@ -3,10 +3,16 @@
 //! A server has a [`List`] of watched paths for each type of watch: data, child, persistent and
 //! recursive. A `removeWatches` request takes a path off one list, or off all of them.
 //!
-//! An overloaded server may *throttle* (refuse) that request. The removal then waits in
-//! [`ThrottledRemovals`]. After a back-off, its lists move to the path's `removal_throttled`, and
-//! the registry decides anew which of them are unused. It cannot just resend the request, because
-//! callers may watch the path again by then.
+//! Before 3.9, the four lists share two tables, data and child, with one entry per path in each
+//! (ZOOKEEPER-4466). This has two consequences:
+//!
+//! * Removing one watch can take away the entry of another.
+//! * Setting one can too. So some watches are *carried*: they get their events through a persistent
+//!   or recursive watch of the same path. That *carrier* must stay even if its own caller is gone.
+//!
+//! An overloaded server may *throttle* (refuse) a removal, which then waits in
+//! [`ThrottledRemovals`]. Callers may watch the path again during the back-off. So the session does
+//! not resend the request, but decides anew which lists are unused.
 
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -55,7 +61,7 @@ impl<W: Clone> Registry<W> {
         if let Some(removal) = &removal {
             let record = self.paths.get_mut(path);
             record.on_server.remove_all(removal.lists);
-            record.removal_throttled.remove_all(removal.lists);
+            record.maybe_on_server.remove_all(removal.lists);
         }
         self.forget_path_if_unused(path);
         removal
@@ -64,7 +70,7 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
-        let mut unused = record.on_server.union(record.removal_throttled);
+        let mut unused = record.on_server.union(record.maybe_on_server);
         unused.remove_all(used);
         if unused.is_empty() {
             return None;
@@ -81,19 +87,17 @@ impl<W: Clone> Registry<W> {
 
     /// Returns whether the server can take a path off `list` without affecting its other lists.
     fn can_remove_singly(&self, list: List, all_lists: ListSet) -> bool {
-        if self.server_keeps_all_modes || !all_lists.overlaps(PERSISTENT_LISTS) {
-            return true;
-        }
-        // Before 3.9, a server has only a data and a child table. A persistent watch needs its
-        // entry in both. A recursive watch needs only the data table. So the only safe removal is
-        // that of a child watch beside a recursive one.
-        list == List::Child && !all_lists.contains(List::Persistent)
+        // Entries are shared only before 3.9, and only with a persistent or recursive watch.
+        let may_share_entries = !self.server_keeps_all_kinds && all_lists.overlaps(PERSISTENT_LISTS);
+        // A persistent watch needs its entry in both tables, a recursive one only in the data
+        // table. So only a child watch can go, and only if there is no persistent watch.
+        !may_share_entries || (list == List::Child && !all_lists.contains(List::Persistent))
     }
 
     fn used_lists(&self, path: PathKey) -> ListSet {
-        // A tracker is the session's own child watch, which supplies a persistent watch's events.
+        // A tracker is a child watch of the session itself.
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
-        for watch in self.distinct_watches(path) {
+        for watch in self.one_watch_per_kind_and_state(path) {
             used.insert(List::of(watch.kind));
             if watch.carried {
                 used = used.union(self.carrier_lists(watch));
@@ -102,11 +106,12 @@ impl<W: Clone> Registry<W> {
         used
     }
 
-    /// Returns the lists that must stay for a *carried* watch, which gets its events through a
-    /// persistent or recursive watch of the same path.
+    /// Returns the lists that may hold the carrier of a carried watch.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            WatchKind::Persistent if self.server_notifies_persistent(watch.path) => ListSet::EMPTY,
+            // The server has turned out to be 3.9 or later, and still has this watch itself.
+            WatchKind::Persistent if self.server_keeps_persistent_watch(watch.path) => ListSet::EMPTY,
+            // The recursive watch has taken its place.
             WatchKind::Persistent => ListSet::of(List::Recursive),
             // A recursive watch gets no child events.
             WatchKind::Child => ListSet::of(List::Persistent),
@@ -124,9 +129,9 @@ impl<W: Clone> Registry<W> {
         if self.paths.has_room_for(server_path) {
             let path = self.paths.add(self.paths.locate(server_path), server_path);
             let record = self.paths.get_mut(path);
-            record.removal_throttled = record.removal_throttled.union(lists);
+            record.maybe_on_server = record.maybe_on_server.union(lists);
         }
-        // Each list may need a request of its own, so repeat until there is none left to send.
+        // Each list may need a request of its own.
         core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
     }
 }

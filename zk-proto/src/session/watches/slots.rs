@@ -173,9 +173,9 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Sets [`Watch::carried`] for each confirmed watch of a path. The others keep their flag,
-    /// because their requests are already encoded.
-    pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(&Watch<W>) -> bool) {
+    /// Sets [`Watch::carried`], which says that a watch gets its events through another, for each
+    /// confirmed watch of a path. In the others, the flag must match the request already encoded.
+    pub(super) fn recompute_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(&Watch<W>) -> bool) {
         let is_outdated = |head: &Watch<W>| head.stage == Stage::Confirmed && head.carried != is_carried(head);
         // Each change moves a head to another group, and makes its successor the head.
         loop {
@@ -258,9 +258,11 @@ impl<W> Slots<W> {
         let head = self.head_pointer(index, chain);
         if *head == index {
             // The next watch becomes the head. Without one, the chain skips to the next group.
-            *head = to_option(next).unwrap_or(prev_or_next_group);
+            let next_group = prev_or_next_group;
+            *head = to_option(next).unwrap_or(next_group);
         } else {
-            self.at_mut(prev_or_next_group).next = next;
+            let previous = prev_or_next_group;
+            self.at_mut(previous).next = next;
         }
         if next != NO_SLOT {
             // The next watch inherits the link: to the predecessor or, as head, to the next group.

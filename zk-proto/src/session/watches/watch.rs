@@ -68,15 +68,15 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this is a carried one-shot watch whose read is unanswered. Only after the
-    /// reply can the session do without the carrier, by setting the watch with `setWatches`.
+    /// Returns whether this is a carried one-shot watch whose read is unanswered. Its carrier must
+    /// stay even if given up, because the session can set the watch itself only after the reply.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
     /// Returns the kind of watch that the unanswered request sets. After the reply, returns `kind`.
     ///
-    /// A carried persistent watch is requested as recursive, so as not to replace its carrier.
+    /// A carried persistent watch is requested as recursive, like its carrier.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

@@ -40,16 +40,16 @@ impl<T, W: Clone> Session<T, W> {
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
         let was_replay_already_throttled = throttled.has_replay_frame();
-        if is_part_of_replay && !was_replay_already_throttled {
-            // Only the replay sets persistent watches. Each gets a `Resync`, once per back-off.
-            self.resync = self.watches.persistent_cursor();
-        }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, purpose: internal, frame: entry.owned_chunks().into() });
         // Send only pings until the back-off is over and all requests in flight are answered. Those
         // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
+        // Only the replay sets persistent watches. Tell them once per back-off.
+        if is_part_of_replay && !was_replay_already_throttled {
+            self.start_resync_events();
+        }
     }
 
     /// Ends the back-off if it is due. Once nothing is in flight, the throttled frames go first.
@@ -64,8 +64,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Each `setWatches` asks for the changes since some zxid. Returns the oldest such zxid among
     /// those that have not succeeded on this connection, if there are any.
     ///
-    /// The next replay must start there. If a frame since zxid 5 was throttled and another reply
-    /// raised `last_zxid` to 9, a replay since 9 would miss the changes 6 to 9.
+    /// The next replay must start there. Suppose that a throttled frame asks for the changes since
+    /// zxid 5, and another reply raises `last_zxid` to 9. Starting at 9 would miss changes 6 to 9.
     pub(in crate::session) fn oldest_unrestored_zxid(&self, ready: &Ready<T>) -> Option<Zxid> {
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => ready.zxid_if_set_watches(internal),

@@ -107,12 +107,13 @@ impl<W: Clone> Registry<W> {
         }
         let mut kinds = self.needed_kinds(path);
         // A *carried* watch gets its events through a persistent or recursive one, its *carrier*.
-        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(kinds, watch.kind));
+        self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(kinds, watch.kind));
 
         let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
         if cursor.round == Round::Second {
             // A postponed child watch is still unset, even if the recursive watch is gone by now.
             let is_unset = !self.paths.get(path).on_server.contains(List::Child);
+            // One that is on record may have been set before the recursive watch.
             let may_be_replaced = has_recursive;
             let needs_child_watch = kinds.contains(WatchKind::Child) && (is_unset || may_be_replaced);
             return if needs_child_watch { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
@@ -127,7 +128,8 @@ impl<W: Clone> Registry<W> {
     /// Returns whether a persistent watch shares a path with a watch of another kind.
     fn is_shared(&self, path: PathKey) -> bool {
         let on_server = self.paths.get(path).on_server;
-        let lists = self.distinct_watches(path).fold(on_server, |lists, watch| lists.with(List::of(watch.kind)));
+        let lists =
+            self.one_watch_per_kind_and_state(path).fold(on_server, |lists, watch| lists.with(List::of(watch.kind)));
         lists.overlaps(PERSISTENT_LISTS) && lists.len() > 1
     }
 
@@ -135,15 +137,15 @@ impl<W: Clone> Registry<W> {
     fn needed_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         let mut needs_carrier = false;
-        for watch in self.distinct_watches(path) {
+        for watch in self.one_watch_per_kind_and_state(path) {
             // In the other stages, the request that sets the watch is still unanswered.
             if watch.stage == Stage::Confirmed {
                 kinds.insert(watch.kind);
             }
             needs_carrier |= watch.needs_carrier();
         }
-        // A queued read has no watch flag if it relies on a carrier. If that was dropped since, set
-        // one anyway, or the read would get no event.
+        // A queued read has no watch flag if it relies on a carrier. If the carrier was dropped,
+        // set a persistent watch in its place, or the read would get no event.
         let has_carrier = kinds.contains(WatchKind::Persistent) || kinds.contains(WatchKind::PersistentRecursive);
         if needs_carrier && !has_carrier && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);
