@@ -6,22 +6,22 @@ use crate::client::Client;
 pub(crate) fn pick_among_first<'a, 'b>(
     client: &Client,
     entries: &'a [Entry<'b>],
-    among: usize,
+    head_candidates: usize,
 ) -> Option<&'a Entry<'b>> {
-    with_random_start(client, entries, among).next()
+    with_random_start(client, entries, head_candidates).next()
 }
 
-/// Returns all `entries`, starting at a random one of the first `among`. Consumers of one queue
-/// then mostly try different entries first.
+/// Returns all `entries`, starting at a random one of the first `head_candidates`. Consumers of
+/// one queue then mostly try different entries first.
 ///
-/// Only the first `among` entries are rotated. With the entries A to E and `among` = 3, the order
-/// is ABCDE, BCADE or CABDE.
+/// Only those are rotated. With the entries A to E and three candidates, the order is ABCDE, BCADE
+/// or CABDE.
 pub(crate) fn with_random_start<'a, 'b>(
     client: &Client,
     entries: &'a [Entry<'b>],
-    among: usize,
+    head_candidates: usize,
 ) -> impl Iterator<Item = &'a Entry<'b>> {
-    let head_len = among.max(1).min(entries.len());
+    let head_len = head_candidates.max(1).min(entries.len());
     let (head, tail) = entries.split_at(head_len);
     let (before_start, from_start) = head.split_at(random_below(client, head_len));
     from_start.iter().chain(before_start).chain(tail)

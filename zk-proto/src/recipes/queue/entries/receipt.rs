@@ -34,6 +34,14 @@ pub(crate) enum OnDrop {
     PutBack(DeletedEntry),
 }
 
+/// What to do after a resend of the transaction has failed.
+#[derive(PartialEq)]
+pub(crate) enum AfterFailure {
+    Resend,
+    /// No copy of the transaction can succeed, not even the late one.
+    Stop,
+}
+
 #[derive(Debug)]
 pub(crate) struct Receipt {
     client: Client,
@@ -69,7 +77,7 @@ impl Receipt {
     /// Returns whether the transaction was applied, after its reply was lost.
     ///
     /// If the receipt is missing but a late copy may still arrive, calls `resend`. If that fails,
-    /// `prepare_resend` tries to fix the cause, and returns whether to resend again.
+    /// `prepare_resend` tries to fix the cause.
     ///
     /// # Errors
     ///
@@ -81,11 +89,12 @@ impl Receipt {
     ) -> Result<bool, Error>
     where
         S: Future<Output = Result<(), Error>>,
-        P: Future<Output = Result<bool, Error>>,
+        P: Future<Output = Result<AfterFailure, Error>>,
     {
         let receipt_exists =
             || async { Ok(exists_after_sync(&self.client, self.session, &self.path).await?.is_some()) };
-        Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, prepare_resend)).await
+        let should_resend = |error| async { Ok(prepare_resend(error).await? == AfterFailure::Resend) };
+        Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, should_resend)).await
     }
 }
 
@@ -93,18 +102,19 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // A late copy may create the receipt after the cleanup below has run.
-        // `RemoveNowAndIfRecreated` then repeats the cleanup.
+        // The transaction may still be in flight, and may turn into a late copy only after the
+        // removal. `RemoveNowAndIfRecreated` then removes the receipt again.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // Keep the receipt as long as a late copy may arrive, so that the copy fails.
+                // If a stall is already known, the receipt outlasts it, so that a late copy fails.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 let removal = RemoveNowAndIfRecreated::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
-                // Start at once: no consumer can get the item until it is put back.
+                // `PutBack` is a removal of the receipt that also recreates the item. It starts at
+                // once, because no consumer can get the item until then.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 remove_in_background(client, session, RemoveNowAndIfRecreated::new(put_back, self.tracker));
             }

@@ -42,11 +42,11 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // The consumer picks at random from the first `among` entries. Only 1 promises an order.
-        let mut checks_overtaking = options.among <= 1;
+        // A consumer that picks at random from several entries promises no order.
+        let mut checks_overtaking = options.head_candidates <= 1;
         loop {
             // The entry leaves the cached list. Dropping `chosen` without `mark_gone` puts it back.
-            let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
+            let chosen = match self.choose_from_cached_list(options.head_candidates, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
                 Choice::NotDue { until_due, insertions } => {
                     return Ok(Search::NoneDue(Wait { until_due, insertions }));
@@ -59,7 +59,6 @@ impl Store {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
-                // The delete may or may not have been applied.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}
@@ -72,7 +71,7 @@ impl Store {
                 Err(error) => return Err(error),
             }
             // Events precede replies. So after one read, the list has all entries that were put
-            // before the take began.
+            // before the take began. Entries that were put later need not go first.
             checks_overtaking = false;
         }
     }

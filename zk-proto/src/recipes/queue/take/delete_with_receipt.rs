@@ -28,7 +28,7 @@ use crate::{
             acl::acl_to_copy,
             item::Item,
             put_back::DeletedEntry,
-            receipt::{OnDrop, Receipt},
+            receipt::{AfterFailure, OnDrop, Receipt},
             store::Store,
         },
         support::{
@@ -76,8 +76,7 @@ impl Store {
             acl,
         };
         let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
-        // `with_late_write_tracker` runs `send`, and passes its output to `resolve`. The tracker
-        // knows whether a stalled server may still deliver a lost transaction.
+        // `send` runs first, and hands the receipt on to `resolve`, which has to change it.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
             (receipt, result)
@@ -88,6 +87,7 @@ impl Store {
     }
 
     /// Decides what the transaction has done, and tells the receipt what is left to clean up.
+    /// `tracker` knows whether a stalled server may still deliver it.
     async fn handle_transaction_result(
         &self,
         tracker: LateWriteTracker,
@@ -124,7 +124,6 @@ impl Store {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(DeleteOutcome::Gone),
             Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(DeleteOutcome::Retry),
-            // The parent of the receipts is missing, so create it.
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => {
                 self.ensure_path(receipts_path).await.map(|()| DeleteOutcome::Retry)
             }
@@ -165,16 +164,15 @@ impl Store {
         }
     }
 
-    /// Prepares the next resend after one has failed. Returns false if the entry is gone or has
-    /// changed, so that no copy of the transaction can succeed.
-    async fn prepare_resend(&self, error: Error, receipts_path: &str) -> Result<bool, Error> {
+    /// Removes the cause of `error`, with which a resend has failed.
+    async fn prepare_resend(&self, error: Error, receipts_path: &str) -> Result<AfterFailure, Error> {
         match failed_operation(&error) {
-            Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
+            Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(AfterFailure::Stop),
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure_path(receipts_path).await?,
             // Accepts a lost connection, backs off after throttling, and returns other errors.
             _ => wait_if_retryable_in_session(&self.client, error).await?,
         }
-        Ok(true)
+        Ok(AfterFailure::Resend)
     }
 }
 

@@ -22,8 +22,8 @@ impl fmt::Debug for WallClock {
 
 #[derive(Clone, Debug)]
 pub(crate) struct TakeOptions {
-    /// The consumer picks at random among this many entries at the head of the queue.
-    pub(crate) among: usize,
+    /// The setting `among`: a take picks at random from this many entries at the queue's head.
+    pub(crate) head_candidates: usize,
     /// The lock through which waiting consumers take turns. Set by `Queue::in_turn`.
     pub(crate) consumer_lock: Option<Lock>,
     /// The clock that decides which entries are due, in a delay queue.
@@ -32,7 +32,7 @@ pub(crate) struct TakeOptions {
 
 impl TakeOptions {
     pub(crate) fn new() -> Self {
-        Self { among: 1, consumer_lock: None, clock: None }
+        Self { head_candidates: 1, consumer_lock: None, clock: None }
     }
 
     pub(super) fn until_due(&self, entry: &Entry<'_>) -> Duration {

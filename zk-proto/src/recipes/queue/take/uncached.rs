@@ -47,15 +47,15 @@ impl Store {
     ) -> Result<Search<Option<Duration>>, Error> {
         let entries = self.name_format.parse_sorted(names);
         // If the queue has become long, later takes use a cached list.
-        self.list_cache.set_listed_length(entries.len(), self.keep_list_above);
+        self.list_cache.set_listed_length(entries.len(), self.start_list_above);
         let Some(first) = entries.first() else { return Ok(Search::NoneDue(None)) };
         let until_due = options.until_due(first);
         if !until_due.is_zero() {
             return Ok(Search::NoneDue(Some(until_due)));
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
-        // Start at any of the first `among` entries, so that consumers collide less often.
-        for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
+        // Start at a random entry near the head, so that consumers collide less often.
+        for entry in with_random_start(&self.client, &entries[..due_count], options.head_candidates) {
             // Only a cached list can learn of a more urgent entry during the take.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {

@@ -177,7 +177,7 @@ fn evaluate(
                 let target = &targets[position];
                 match why_unclaimable(&error) {
                     // Keep the deleted entry out of the cached child list.
-                    Some(ClaimOutcome::Gone) => target.store.list_cache.remove_entry(target.name()),
+                    Some(ClaimOutcome::EntryGone) => target.store.list_cache.remove_entry(target.name()),
                     None if is_undecided => evaluation.interruption = Some(error),
                     // The entry is claimed, or an earlier reply has decided the outcome.
                     Some(_) | None => {}

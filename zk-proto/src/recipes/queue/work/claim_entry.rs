@@ -15,22 +15,23 @@ use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
-    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims) on the result.
+    ///
+    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims). That is left to it,
+    /// so that it can tell a dead letter from a lost race.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {
             // To increment the entry's version, the claim rewrites its data. So read that first.
             let Some(item) = self.store.read_entry(session, name).await? else {
-                // Returns `None`, and updates the cached child list.
-                return Ok(self.delivery_for(name, ClaimOutcome::Gone));
+                return Ok(self.delivery_for(name, ClaimOutcome::EntryGone));
             };
             target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
         }
         Ok(self.delivery_for(name, target.claim().await?))
     }
 
-    /// Like [`claim`](Self::claim), for an entry that many workers are claiming at the same moment.
-    /// Only the winner reads the entry's data and counts the claim.
+    /// Claims an entry that many workers are claiming at the same moment. Only the winner reads the
+    /// entry's data and counts the claim.
     ///
     /// If the item was claimed too often, moves it to the dead letters and returns `None`.
     pub(super) async fn claim_contested(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
@@ -63,17 +64,16 @@ impl WorkQueue {
                 // Hold the claim like a lock, for as long as its node exists.
                 let holder_limit = None;
                 let guard = LockGuard::for_node(claim_node, holder_limit);
-                // The worker's recent deliveries, to notice an item that keeps returning.
-                let offers = self.worker.offers.clone();
-                Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
+                let offer_history = self.worker.offer_history.clone();
+                Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offer_history))
             }
-            ClaimOutcome::Gone => {
+            ClaimOutcome::EntryGone => {
                 // Do not wait for the `NodeDeleted` event to update the cached list: servers
                 // withhold it if the client may not read the node.
                 self.store.list_cache.remove_entry(name);
                 None
             }
-            ClaimOutcome::HeldByOther | ClaimOutcome::Changed => None,
+            ClaimOutcome::HeldByOther | ClaimOutcome::EntryOrClaimChanged => None,
         }
     }
 

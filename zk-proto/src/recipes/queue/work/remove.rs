@@ -53,8 +53,8 @@ impl WorkQueue {
     /// Returns the names of the entries with this id, and the session in which they were listed.
     async fn names_with_id(&self, id: &str) -> Result<(SessionId, Vec<Arc<str>>), Error> {
         let store = &self.store;
-        // True if the child list is cached, as it is for more than `keep_list_above` entries.
-        if store.prepare_cached_list().await? {
+        let has_cached_list = store.prepare_cached_list().await?;
+        if has_cached_list {
             // A round trip brings the cached list up to date: the server sends the events of all
             // earlier changes before the reply.
             store.stat().await?;
@@ -66,7 +66,7 @@ impl WorkQueue {
             in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
         let entries = store.name_format.parse_sorted(names.iter().flat_map(Children::iter));
         // The length decides whether the next call caches the list.
-        store.list_cache.set_listed_length(entries.len(), store.keep_list_above);
+        store.list_cache.set_listed_length(entries.len(), store.start_list_above);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
         Ok((session, with_id.map(|entry| entry.name.into()).collect()))
     }

@@ -48,21 +48,26 @@ pub(crate) struct ListHead {
 }
 
 impl Store {
-    /// Chooses the entry to take next from the cached list: a random one of the first `among` (at
-    /// least 1) entries that are due, so that consumers collide less often. `until_due` returns an
-    /// entry's remaining delay, which is always zero except in a delay queue.
-    pub(crate) fn choose_from_cached_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
-        // `random_below` locks the client, so call it before `with_list` locks the list.
-        let random = random_below(&self.client, among);
+    /// Chooses a random one of the first `head_candidates` (at least 1) entries that are due, so
+    /// that consumers collide less often. `until_due` returns an entry's remaining delay, which is
+    /// always zero except in a delay queue.
+    pub(crate) fn choose_from_cached_list(
+        &self,
+        head_candidates: usize,
+        until_due: impl Fn(&Entry<'_>) -> Duration,
+    ) -> Choice {
+        // `random_below` locks the client, so call it before `with_updated_list` locks the list.
+        let random = random_below(&self.client, head_candidates);
         let delay_of =
             |key: &EntryKey| self.name_format.parse(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
-        let choice = self.list_cache.with_list(|list| {
+        let choice = self.list_cache.with_updated_list(|list| {
             let first_delay = delay_of(list.entries.first()?);
             if !first_delay.is_zero() {
                 return Some(Choice::NotDue { until_due: first_delay, insertions: list.insertions });
             }
-            let candidates = || list.entries.iter().take(among.max(1)).take_while(|key| delay_of(key).is_zero());
-            // Fewer than `among` entries may be due.
+            let candidates =
+                || list.entries.iter().take(head_candidates.max(1)).take_while(|key| delay_of(key).is_zero());
+            // Fewer than `head_candidates` entries may be due.
             let index = random % candidates().count().max(1);
             let key = candidates().nth(index)?.clone();
             list.remove(&key);
@@ -87,7 +92,7 @@ impl Store {
         count: usize,
         is_excluded: impl Fn(&str) -> bool,
     ) -> Option<ListHead> {
-        self.list_cache.with_list(|list| {
+        self.list_cache.with_updated_list(|list| {
             let included = list.entries.iter().filter(|key| !is_excluded(&key.name));
             let names = included.take(count).map(|key| key.name.clone()).collect();
             ListHead { session: list.session, names }
@@ -114,7 +119,7 @@ impl ChosenEntry {
             let is_replaced = list.generation != self.generation;
             is_replaced || self.key.as_ref().is_some_and(|chosen| first < chosen)
         };
-        self.list_cache.with_list(is_overtaken).unwrap_or(true)
+        self.list_cache.with_updated_list(is_overtaken).unwrap_or(true)
     }
 
     /// Notes that the entry has left the queue, so that it is not inserted into the list again.

@@ -53,7 +53,7 @@ impl Store {
     ///
     /// When the client has ended, or the server refuses to list the queue.
     pub(crate) async fn prepare_cached_list(&self) -> Result<bool, Error> {
-        let cached_len = self.list_cache.with_list(|list| list.entries.len());
+        let cached_len = self.list_cache.with_updated_list(|list| list.entries.len());
         if cached_len.is_some_and(|entries| self.is_worth_keeping(entries)) {
             return Ok(true);
         }
@@ -67,7 +67,7 @@ impl Store {
 
     /// See step 4 in the module docs.
     fn is_worth_keeping(&self, entries: usize) -> bool {
-        entries > self.keep_list_above / 2
+        entries > self.start_list_above / 2
     }
 
     /// Watches and lists the queue, and keeps the list. Returns false if the queue cannot be
@@ -79,7 +79,7 @@ impl Store {
             }
             let Some(listing) = self.watch_recursively_and_list(session).await? else { return Ok(false) };
             let list = CachedList::new(self, session, listing);
-            self.list_cache.set_listed_length(list.entries.len(), self.keep_list_above);
+            self.list_cache.set_listed_length(list.entries.len(), self.start_list_above);
             if !self.is_worth_keeping(list.entries.len()) {
                 return Ok(false);
             }
@@ -101,7 +101,7 @@ impl Store {
                 }
                 // A queue without a node is empty.
                 (_, Err(Error::Server(ErrorCode::NoNode))) => {
-                    self.list_cache.set_listed_length(0, self.keep_list_above);
+                    self.list_cache.set_listed_length(0, self.start_list_above);
                     return Ok(None);
                 }
                 // A refusal, such as by an ACL, may be temporary. The next take tries again.
@@ -129,7 +129,6 @@ impl Store {
         // A concurrent take may have installed a list meanwhile.
         let previous_list = state.list.replace(list);
         let needs_task = !state.has_background_task;
-        // `ListCache::keep_only_if_used` clears this flag when it tells the task to end.
         state.has_background_task = true;
         drop(state);
         // Dropping a watcher calls the client, so the lock must be released first.
@@ -141,8 +140,8 @@ impl Store {
         }
     }
 
-    /// Applies the events that have arrived while the list was being started, but leaves them out
-    /// of `expected_cversion`, which each event normally increments.
+    /// Applies the events that have arrived while the list was being started. Each increments
+    /// `expected_cversion`, so that is then reset to the listing's value.
     ///
     /// The watch was set before the listing, so `listed_cversion` may already include an event's
     /// change. Counting that change twice would hide a missed event later.
@@ -150,8 +149,7 @@ impl Store {
     /// If the change came after the listing, `expected_cversion` is now too low. At worst, the
     /// background task then drops a correct list, and the next take lists again.
     fn apply_early_events(&self, listed_cversion: i32) {
-        // `with_list` applies and counts all pending events before it calls the closure.
-        self.list_cache.with_list(|list| list.expected_cversion = listed_cversion);
+        self.list_cache.with_updated_list(|list| list.expected_cversion = listed_cversion);
     }
 
     fn spawn_background_task(&self) {

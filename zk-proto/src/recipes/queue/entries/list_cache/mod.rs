@@ -25,7 +25,7 @@ use self::list::{CachedList, Freshness};
 use crate::{SessionId, recipes::support::wakers::Wakers, record::Stat};
 
 /// By default, the client caches the list of a queue with more entries than this.
-pub(crate) const DEFAULT_KEEP_LIST_ABOVE: usize = 100;
+pub(crate) const DEFAULT_START_LIST_ABOVE: usize = 100;
 
 /// The cached list of a queue's entries, if there is one. Clones of a queue share it.
 #[derive(Debug, Default)]
@@ -55,8 +55,8 @@ impl ListCache {
     }
 
     /// Records whether the queue, which was just listed, is long enough for a cached list.
-    pub(crate) fn set_listed_length(&self, entries: usize, keep_list_above: usize) {
-        self.lock().was_long = entries > keep_list_above;
+    pub(crate) fn set_listed_length(&self, entries: usize, start_list_above: usize) {
+        self.lock().was_long = entries > start_list_above;
     }
 
     /// Returns whether the next take in this session starts a cached list.
@@ -67,7 +67,7 @@ impl ListCache {
 
     /// Applies all pending events to the cached list, and passes the list to `use_list`. Returns
     /// `None` if there is no cached list, or if an event has invalidated it.
-    fn with_list<T>(&self, use_list: impl FnOnce(&mut CachedList) -> T) -> Option<T> {
+    fn with_updated_list<T>(&self, use_list: impl FnOnce(&mut CachedList) -> T) -> Option<T> {
         let mut state = self.lock();
         let list = state.list.as_mut()?;
         let waker = Waker::from(self.waiters.clone());
@@ -99,7 +99,7 @@ impl ListCache {
 
     /// Removes an entry that a request has found missing. The server may withhold its event.
     pub(crate) fn remove_entry(&self, name: &str) {
-        self.with_list(|list| {
+        self.with_updated_list(|list| {
             if let Some(key) = list.name_format.parse(name).map(|entry| list.key_of(&entry)) {
                 list.remove(&key);
             }
@@ -109,7 +109,7 @@ impl ListCache {
     /// Returns the list's session and the names of the entries that were put with this `id`, or
     /// `None` if no list is cached.
     pub(crate) fn names_with_id(&self, id: &str) -> Option<(SessionId, Vec<Arc<str>>)> {
-        self.with_list(|list| (list.session, list.names_with_id(id)))
+        self.with_updated_list(|list| (list.session, list.names_with_id(id)))
     }
 
     /// Waits until the list's insertion count differs from `known_count`, or the list is
@@ -118,7 +118,7 @@ impl ListCache {
         let mut wait = self.waiters.registration();
         poll_fn(|cx| {
             wait.register(cx);
-            match self.with_list(|list| list.insertions) {
+            match self.with_updated_list(|list| list.insertions) {
                 Some(count) if count == known_count => Poll::Pending,
                 Some(_) | None => Poll::Ready(()),
             }
@@ -130,8 +130,8 @@ impl ListCache {
     /// has reported. Servers withhold the events of entries that the client may not read.
     fn drop_list_if_outdated(&self, stat: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
-        let is_outdated = self.with_list(|list| {
-            // `with_list` has marked the list as used, but this check must not keep it alive.
+        let is_outdated = self.with_updated_list(|list| {
+            // This access has marked the list as used, but a check must not keep it alive.
             list.is_used = was_used;
             stat.is_none_or(|stat| list.has_missed_events(stat.cversion))
         });

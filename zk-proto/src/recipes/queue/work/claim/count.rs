@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl ClaimTarget<'_> {
-    /// Returns the item with its new version, or `Changed` if the claim or the entry is gone.
+    /// Returns `Won` with the item's new version, unless the claim or the entry is gone.
     /// `claim_guard` owns the claim's node. `item` is the entry, as read after the claim.
     pub(in crate::recipes::queue::work) async fn count_won_claim(
         &self,
@@ -54,7 +54,7 @@ impl ClaimTarget<'_> {
         match updated_item {
             Some(item) => Ok(ClaimOutcome::Won(claim_guard, Box::new(item))),
             // If only the entry is gone, the claim must still be deleted.
-            None => claim_guard.delete().await.map(|()| ClaimOutcome::Changed),
+            None => claim_guard.delete().await.map(|()| ClaimOutcome::EntryOrClaimChanged),
         }
     }
 }

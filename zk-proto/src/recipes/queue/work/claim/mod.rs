@@ -38,24 +38,22 @@ pub(super) enum ClaimOutcome {
     /// Holds the guard of the claim, and the item as of that claim.
     Won(OwnNode, Box<Item>),
     HeldByOther,
-    /// The entry was deleted.
-    Gone,
+    EntryGone,
     /// The entry has changed since it was read, or another client has deleted the claim.
-    Changed,
+    EntryOrClaimChanged,
 }
 
-/// Whether the transaction has created the claim.
-enum Created {
+enum CreateOutcome {
     /// `item` is set if a pipelined read has returned it.
-    Yes { czxid: Zxid, item: Option<Item> },
-    /// The entry cannot be claimed, for this reason. Never `ClaimOutcome::Won`.
-    No(ClaimOutcome),
+    Created { czxid: Zxid, item: Option<Item> },
+    /// Holds the reason, which is never `ClaimOutcome::Won`.
+    Unclaimable(ClaimOutcome),
 }
 
-impl Created {
+impl CreateOutcome {
     /// For a claim that a search has found by its token, for example after a lost reply.
     fn found(czxid: Zxid) -> Self {
-        Self::Yes { czxid, item: None }
+        Self::Created { czxid, item: None }
     }
 }
 
@@ -112,14 +110,13 @@ impl<'a> ClaimTarget<'a> {
         let client = &store.client;
         let session = *session;
         let mut guard = self.guard();
-        // Create the claim, and its parent if that is missing. After a lost reply, `find` checks
-        // whether the claim exists with this session and token.
         let create_parent = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(create_parent, || self.try_create());
-        let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(Created::found)) };
+        // After a lost reply, `guard.create` calls `find` before it resends.
+        let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(CreateOutcome::found)) };
         match guard.create(create, find).await? {
-            Created::Yes { czxid, item } => self.read_after_win(guard, czxid, item).await,
-            Created::No(reason) => {
+            CreateOutcome::Created { czxid, item } => self.read_after_win(guard, czxid, item).await,
+            CreateOutcome::Unclaimable(reason) => {
                 // No claim was created, so the guard has nothing to delete.
                 guard.forget();
                 Ok(reason)
@@ -151,30 +148,28 @@ impl<'a> ClaimTarget<'a> {
         self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
-    /// Makes one attempt to create the claim. Returns `None` if no reply shows its `czxid`, which
-    /// the guard needs. The caller then searches for the claim, as after a lost reply.
-    async fn try_create(&self) -> Result<Option<Created>, Error> {
-        // Before 3.9, a create in a transaction returns no `Stat`. So `read_back` gets the `czxid`
-        // by reading the claim right behind the transaction. `ReadFirstAndCount` needs no such
-        // read, because its `setData` returns the same zxid.
+    /// Makes one attempt to create the claim. Returns `None` if the claim was created, but no reply
+    /// shows its `czxid`. `guard.create` then searches for the claim.
+    async fn try_create(&self) -> Result<Option<CreateOutcome>, Error> {
+        // `read_back` sends the reads that the strategy needs, if any, behind the transaction.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
             Err(error) => {
                 let Some(reason) = why_unclaimable(&error) else { return Err(error) };
-                return Ok(Some(Created::No(reason)));
+                return Ok(Some(CreateOutcome::Unclaimable(reason)));
             }
         };
         let Some(czxid) = read_back.claim_czxid(&results) else { return Ok(None) };
-        Ok(Some(Created::Yes { czxid, item: read_back.item }))
+        Ok(Some(CreateOutcome::Created { czxid, item: read_back.item }))
     }
 }
 
 pub(super) fn why_unclaimable(error: &Error) -> Option<ClaimOutcome> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {
-        (CHECK_ENTRY, ErrorCode::NoNode) => Some(ClaimOutcome::Gone),
-        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(ClaimOutcome::Changed),
+        (CHECK_ENTRY, ErrorCode::NoNode) => Some(ClaimOutcome::EntryGone),
+        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(ClaimOutcome::EntryOrClaimChanged),
         (CREATE_CLAIM, ErrorCode::NodeExists) => Some(ClaimOutcome::HeldByOther),
         _ => None,
     }

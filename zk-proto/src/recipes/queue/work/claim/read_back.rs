@@ -5,6 +5,13 @@
 //!
 //! * The entry's data, to work on the item.
 //! * The claim's `czxid`, to tell this node from another worker's later claim at the same path.
+//!
+//! The worker's [`Strategy`] says which of them it reads right behind the transaction:
+//!
+//! * `PipelineRead`: both.
+//! * `ReadAfterWinning`: only the claim. The entry is read once the claim has succeeded.
+//! * `ReadFirstAndCount`: neither. The worker has read the entry before. Its transaction counts the
+//!   claim with a `setData` of the entry, whose result has the zxid.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode, Strategy};
 use crate::{
@@ -36,11 +43,8 @@ impl ReadBack {
 }
 
 impl ClaimTarget<'_> {
-    /// Reads the claim's `czxid`. With `Strategy::PipelineRead`, also reads the entry. These reads
-    /// need not wait for the transaction's reply, because a session's requests execute in order.
-    ///
-    /// With `ReadFirstAndCount`, this reads nothing. The worker has already read the entry. Its
-    /// transaction includes a `setData`, whose result has the zxid.
+    /// Sends the reads that the strategy needs. They need not wait for the transaction's reply,
+    /// because a session's requests execute in order.
     pub(super) async fn read_back(&self) -> ReadBack {
         let reads_entry = match self.strategy {
             Strategy::PipelineRead => true,
@@ -79,7 +83,7 @@ impl ClaimTarget<'_> {
         match item {
             Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
             // Delete the claim, or it would block a future entry with the same name.
-            None => guard.delete().await.map(|()| ClaimOutcome::Gone),
+            None => guard.delete().await.map(|()| ClaimOutcome::EntryGone),
         }
     }
 
@@ -102,7 +106,7 @@ impl ClaimTarget<'_> {
         match czxid {
             Some(czxid) => self.read_after_win(guard, czxid, read_back.item).await,
             // Another client has already deleted or overwritten the claim.
-            None => Ok(ClaimOutcome::Changed),
+            None => Ok(ClaimOutcome::EntryOrClaimChanged),
         }
     }
 }

@@ -59,12 +59,11 @@ impl ClaimedItem<'_> {
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // The failure is final if two things hold. The item still exists, so no copy was applied so
-        // far. And the claim is lost, so a future copy will fail its check of the claim.
+        // Without a sign of a stalled server, `tracker` confirms the failure at once. Otherwise it
+        // asks `all_copies_fail`. If the item still exists, no copy was applied so far. If the
+        // claim is lost too, a future copy will fail its check of the claim.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
         let all_copies_fail = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        // True at once if `tracker` has seen no sign of a stalled server. Otherwise
-        // `all_copies_fail` decides.
         let is_failure_final = tracker.confirm_not_applied(&self.store.client, all_copies_fail).await;
         if is_failure_final { result } else { Ok(Settled::Unknown) }
     }

@@ -71,7 +71,7 @@ pub(super) struct ClaimedItem<'a> {
     pub(super) counts_claims: bool,
     /// Detects that this worker keeps getting the same item. It knows items by their entry names,
     /// so a move has to tell it the new name.
-    pub(super) offers: &'a OfferHistory,
+    pub(super) offer_history: &'a OfferHistory,
 }
 
 enum NextStep {
@@ -110,7 +110,6 @@ impl ClaimedItem<'_> {
 
     async fn send_with_retries(&self, disposition: Disposition<'_>) -> TentativeResult {
         let mut has_lost_reply = false;
-        // Only a move creates a new entry. For a delete, this is `None`.
         let new_entry = match self.prepare_new_entry(disposition).await {
             Ok(new_entry) => new_entry,
             Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
@@ -119,7 +118,6 @@ impl ClaimedItem<'_> {
             Err(error) => return TentativeResult { result: Err(error), has_lost_reply },
         };
         loop {
-            // `Finished` needs no retry: the transaction succeeded, or the claim or item is gone.
             let next = match self.send_once(new_entry.as_ref()).await {
                 Ok(SendOutcome::Finished(settled)) => Ok(NextStep::Return(settled)),
                 Ok(SendOutcome::NotApplied(error)) => self.handle_failure(error, disposition).await,

@@ -6,6 +6,8 @@
 //! 2. Delete the item's *entry*, the node that stores it.
 //! 3. If the item is *moved* (to the tail, or to the dead letters), create its new entry.
 //! 4. Delete the claim.
+//!
+//! If the queue *counts claims*, each claim increments the entry's version, and step 2 checks it.
 
 use std::sync::Arc;
 
@@ -80,8 +82,8 @@ impl ClaimedItem<'_> {
         }
 
         let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
-        // With `counts_claims`, each claim increments the entry's version. The delete then fails if
-        // another worker has claimed the entry since, or if a new, unclaimed entry has its name.
+        // With the version, the delete fails if another worker has claimed the entry since, or if a
+        // new, unclaimed entry has its name.
         let version = if self.counts_claims { item.version() } else { Version::Any };
         let mut multi = multi.delete(item.path(), version);
         if let Some(NewEntry { prefix, acl }) = new_entry {
@@ -107,11 +109,11 @@ impl ClaimedItem<'_> {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
 
-    /// A requeue renames the entry. `offers` tracks recent deliveries by name, so it needs the new
+    /// A requeue renames the entry. The history tracks deliveries by name, so it needs the new
     /// name to notice that the worker keeps getting the same item.
     fn remember_move(&self, results: &[OpResult]) {
         if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
-            self.offers.rename_entry(self.item.path(), new_path);
+            self.offer_history.rename_entry(self.item.path(), new_path);
         }
     }
 
@@ -119,9 +121,7 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced_multi` normally checks that the claim's path exists. Once the claim is lost, that
-        // path may be another worker's claim, so `fenced_multi` then uses a check that always
-        // fails.
+        // `fenced_multi` checks that the claim exists, or always fails if the claim counts as lost.
         let fenced = claim.fenced_multi();
         // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
         let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
