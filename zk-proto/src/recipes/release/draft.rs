@@ -78,24 +78,23 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Completes the release and sets the pointer, if that is still in the state `before`.
+    /// Completes the release and sets the pointer, if that still matches `prior_pointer`.
     pub(super) async fn publish(
         self,
         retries: &RetryLoop<'_>,
-        before: PriorState,
+        prior_pointer: PriorState,
         manifest: Bytes,
     ) -> Result<DraftAttempt<'a>, Error> {
         let set_manifest = SetData { path: &self.path, data: manifest.into(), version: UNFLAGGED_VERSION };
         let ops = [Op::SetData(set_manifest), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
-        // `switch` sets the pointer in one transaction with `ops`. After a lost reply, `Publish`
-        // makes it look for the manifest.
+        // The switch sets the pointer in one transaction with `ops`.
         let switch = Switch {
-            before,
+            prior_pointer,
             name: &self.name,
             release_write: ReleaseWrite::Publish,
-            session: Some(self.marker.session()),
+            required_session: Some(self.marker.session()),
         };
-        let switched = self.store.switch(retries, &switch, &ops).await;
+        let switched = self.store.apply_switch(retries, &switch, &ops).await;
         let result = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match result {
             WriteAttempt::Conflict => return Ok(DraftAttempt { result, unpublished: Some(self) }),
@@ -117,7 +116,6 @@ impl<'a> Draft<'a> {
             ensure_container(&store.client, &store.paths.writing, store.acl.as_deref()).await?;
             ensure_container(&store.client, &store.paths.releases, store.acl.as_deref()).await
         };
-        // `create_parents` runs only if the transaction finds a parent missing.
         with_parents(create_parents, || self.run_exactly_once(first_ops(), &self.path)).await?;
         for batch in batches {
             let Some((first_path, _)) = batch.first() else { continue };
@@ -140,8 +138,8 @@ impl<'a> Draft<'a> {
         };
         let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
         write_once(client, write, find).await?;
-        // Servers keep their last 500 transactions in memory, whatever their size. Tiny *padding*
-        // transactions keep that history from filling up with large ones.
+        // Servers keep their last 500 transactions in memory, whatever their size. If `ops` were
+        // large, this sends tiny *padding* transactions, so that fewer of the 500 are large.
         let applied_transactions = 1;
         WriteBudget::new(client).send_padding_transactions(&ops, applied_transactions);
         Ok(())

@@ -42,17 +42,18 @@ impl ExpectedPointer {
     }
 }
 
-pub(super) enum PointerCheck {
-    Passed(PointerState),
-    Failed(Reason),
-}
-
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum PointerState {
     /// What the compare-and-set of the pointer will expect.
     Known(PriorState),
-    /// The pointer's parent was just deleted. The next attempt creates it again.
+    /// There is no pointer, and it cannot be created, because its parent was just deleted. Callers
+    /// retry as after a conflict: the next `check_pointer` creates the parent again.
     ParentDeleted,
+}
+
+pub(super) enum PointerCheck {
+    AsExpected(PointerState),
+    Failed(Reason),
 }
 
 impl Store {
@@ -62,7 +63,7 @@ impl Store {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         loop {
             let pointer = match self.check_pointer(&retries, expected).await? {
-                PointerCheck::Passed(pointer) => pointer,
+                PointerCheck::AsExpected(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
 
@@ -81,22 +82,17 @@ impl Store {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
 
-            // Another client may be about to flag this release for deletion, with a versioned
-            // write. Rewriting the same data raises the version, so that this other write fails.
-            let bump_version =
-                Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match pointer {
-                // A conflict makes the loop start again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
-                PointerState::Known(before) => {
-                    // If the reply is lost, `switch` checks whether the version is still `from`.
+                PointerState::Known(prior_pointer) => {
+                    // Another client may be about to flag this release for deletion, with a
+                    // versioned write. Rewriting the same data makes that write fail.
+                    let rewrite = SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) };
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
-                    // `switch` sets the pointer in the same transaction, in any session (`None`).
-                    let switch = Switch { before, name, release_write, session: None };
-                    self.switch(&retries, &switch, &[bump_version]).await?
+                    let switch = Switch { prior_pointer, name, release_write, required_session: None };
+                    self.apply_switch(&retries, &switch, &[Op::SetData(rewrite)]).await?
                 }
             };
-            // `None` means retry.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }
@@ -124,7 +120,7 @@ impl Store {
             }
         }
         if let Some(pointer) = pointer {
-            return Ok(PointerCheck::Passed(PointerState::Known(PriorState::present(&pointer.stat))));
+            return Ok(PointerCheck::AsExpected(PointerState::Known(PriorState::present(&pointer.stat))));
         }
         // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
         // whether a child was created since.
@@ -134,7 +130,7 @@ impl Store {
             client.exists(&paths.root).resend().await
         };
         let Some(parent) = retries.retry_step(stat_parent).await? else { return Ok(TIMED_OUT) };
-        Ok(PointerCheck::Passed(match parent {
+        Ok(PointerCheck::AsExpected(match parent {
             Some(stat) => PointerState::Known(PriorState::Absent(ChildListState::of(&stat))),
             None => PointerState::ParentDeleted,
         }))

@@ -43,14 +43,14 @@ struct NewRelease<'a> {
 struct UnpublishedDraft<'a> {
     draft: Draft<'a>,
     /// The state of the pointer on which that attempt was based.
-    pointer_before: PriorState,
+    prior_pointer: PriorState,
 }
 
 impl<'a> UnpublishedDraft<'a> {
     /// Returns the draft if a change of the pointer explains the conflict. Otherwise the draft
     /// itself was the cause, for example because another client has deleted it.
     fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
-        (pointer != PointerState::Known(self.pointer_before)).then_some(self.draft)
+        (pointer != PointerState::Known(self.prior_pointer)).then_some(self.draft)
     }
 }
 
@@ -63,13 +63,13 @@ impl Store {
     ) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
         let manifest = ReleaseState::Published(Manifest::of(settings)).encode();
-        let mut last_draft: Option<UnpublishedDraft<'_>> = None;
+        let mut unpublished: Option<UnpublishedDraft<'_>> = None;
         loop {
             let pointer = match self.check_pointer(&retries, expected).await? {
-                PointerCheck::Passed(pointer) => pointer,
+                PointerCheck::AsExpected(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
-            let reused_draft = last_draft.take().and_then(|last| last.reuse(pointer));
+            let reused_draft = unpublished.take().and_then(|draft| draft.reuse(pointer));
             let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
@@ -81,22 +81,16 @@ impl Store {
             let release = NewRelease { name: &name, manifest: &manifest, batches: &batches };
 
             let attempt = match pointer {
-                // Retry as after a conflict: `check_pointer` then recreates the pointer's parent.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
-                // `prior` is what the compare-and-set expects: the pointer's version, or no node.
-                PointerState::Known(prior) if batches.len() <= 1 => {
-                    self.publish_in_one_transaction(&retries, prior, &release).await?
+                PointerState::Known(prior_pointer) if batches.len() <= 1 => {
+                    self.publish_in_one_transaction(&retries, prior_pointer, &release).await?
                 }
-                PointerState::Known(prior) => {
-                    let DraftAttempt { result, unpublished } = match reused_draft {
-                        Some(draft) => draft.publish(&retries, prior, manifest.clone()).await?,
-                        None => self.publish_new_draft(&retries, prior, &release).await?,
-                    };
-                    last_draft = unpublished.map(|draft| UnpublishedDraft { draft, pointer_before: prior });
-                    result
+                PointerState::Known(prior_pointer) => {
+                    let attempt = self.publish_as_draft(&retries, prior_pointer, &release, reused_draft).await?;
+                    unpublished = attempt.unpublished.map(|draft| UnpublishedDraft { draft, prior_pointer });
+                    attempt.result
                 }
             };
-            // `None` means retry.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
@@ -118,12 +112,17 @@ impl Store {
         layout::batches(&self.paths.release(name), settings, self.batch, budget.limit / 2, size)
     }
 
-    async fn publish_new_draft(
-        &self,
+    /// Publishes `reused_draft`, or else writes a new draft and publishes that.
+    async fn publish_as_draft<'a>(
+        &'a self,
         retries: &RetryLoop<'_>,
-        prior: PriorState,
+        prior_pointer: PriorState,
         release: &NewRelease<'_>,
-    ) -> Result<DraftAttempt<'_>, Error> {
+        reused_draft: Option<Draft<'a>>,
+    ) -> Result<DraftAttempt<'a>, Error> {
+        if let Some(draft) = reused_draft {
+            return draft.publish(retries, prior_pointer, release.manifest.clone()).await;
+        }
         // Other clients may delete a draft once its writer's session has ended.
         let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
             return Ok(DraftAttempt { result: WriteAttempt::TimedOut, unpublished: None });
@@ -131,7 +130,7 @@ impl Store {
         let draft = Draft::new(self, session, release.name);
         let written = draft.write(retries, release.batches).await?;
         match written {
-            WriteAttempt::Applied(()) => draft.publish(retries, prior, release.manifest.clone()).await,
+            WriteAttempt::Applied(()) => draft.publish(retries, prior_pointer, release.manifest.clone()).await,
             failed => Ok(DraftAttempt { result: failed, unpublished: None }),
         }
     }
@@ -139,7 +138,7 @@ impl Store {
     async fn publish_in_one_transaction(
         &self,
         retries: &RetryLoop<'_>,
-        prior: PriorState,
+        prior_pointer: PriorState,
         release: &NewRelease<'_>,
     ) -> Result<WriteAttempt, Error> {
         let NewRelease { name, manifest, batches } = *release;
@@ -147,10 +146,8 @@ impl Store {
         let create = self.create_op(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|node| self.create_setting_op(node));
         let ops: Vec<_> = core::iter::once(create).chain(settings).collect();
-        // `switch` sends `ops` and sets the pointer to `name`, in one transaction. `Publish` tells
-        // it that the release is new. With `session: None`, any session may send it.
-        let switch = Switch { before: prior, name, release_write: ReleaseWrite::Publish, session: None };
-        let attempt = self.switch(retries, &switch, &ops).await?;
+        let switch = Switch { prior_pointer, name, release_write: ReleaseWrite::Publish, required_session: None };
+        let attempt = self.apply_switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
             // If `ops` were large, follow them with tiny transactions that change nothing. Fewer of
             // the 500 that a server keeps in memory are then large.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     SessionId,
-    client::Error,
+    client::{Client, Error},
     code::{CreateMode, ErrorCode},
     recipes::{
         support::{
@@ -35,7 +35,7 @@ use crate::{
     request::{Op, SetData, Version},
 };
 
-/// What a switch does to the release's own node.
+/// What a switch does to the release's own node, and so what to look for after a lost reply.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReleaseWrite {
     /// Marks a new release as published.
@@ -63,23 +63,27 @@ impl ReleaseWrite {
 
 pub(super) struct Switch<'a> {
     /// The state that the pointer must still have.
-    pub(super) before: PriorState,
+    pub(super) prior_pointer: PriorState,
     /// The release that becomes current.
     pub(super) name: &'a str,
     pub(super) release_write: ReleaseWrite,
-    /// The session that began a large release, and must finish it. `None` allows any session.
-    pub(super) session: Option<SessionId>,
+    /// Set for a release that was written in several transactions, under an ephemeral marker node.
+    /// Only the marker's session can publish it.
+    pub(super) required_session: Option<SessionId>,
+}
+
+impl Switch<'_> {
+    fn is_session_usable(&self, client: &Client) -> bool {
+        self.required_session.is_none() || self.required_session == client.session()
+    }
 }
 
 impl Store {
     /// Sets the pointer in one transaction with `ops`, which carry out the `release_write`.
     ///
-    /// After a connection loss, the first copy of the request may still reach the leader, even if a
-    /// read shows no change. So [`conditional::write`] resends it. Both copies expect the same
-    /// state of the pointer, so at most one succeeds ([`ResendEffect::Permanent`]).
-    ///
-    /// Returns `NotApplied` if the required session has ended. The caller must then start over.
-    pub(super) async fn switch(
+    /// Returns `NotApplied` only if the required session has ended. The caller must then write the
+    /// release again.
+    pub(super) async fn apply_switch(
         &self,
         retries: &RetryLoop<'_>,
         switch: &Switch<'_>,
@@ -100,11 +104,15 @@ impl Store {
             }
         };
         loop {
-            match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
-                // Not applied, and no conflict. `send` has already backed off if necessary.
-                WriteAttempt::NotApplied if switch.session.is_none() || switch.session == self.client.session() => {}
-                attempt => return Ok(attempt),
+            // Calls `send`, and `check` if the reply is lost. It resends while the lost copy may
+            // still reach the leader. Both copies expect the same state of the pointer, so a
+            // successful resend makes the lost copy fail permanently.
+            let attempt = conditional::write(&self.client, ResendEffect::Permanent, send, check).await?;
+            if matches!(attempt, WriteAttempt::NotApplied) && switch.is_session_usable(&self.client) {
+                // `send` has already backed off if necessary.
+                continue;
             }
+            return Ok(attempt);
         }
     }
 
@@ -117,7 +125,7 @@ impl Store {
         transmission: Transmission,
     ) -> Result<WriteAttempt, Error> {
         let current = &*self.paths.current;
-        let set_pointer = match switch.before {
+        let set_pointer = match switch.prior_pointer {
             PriorState::Absent(_) => self.create_op(current, new_data.clone(), CreateMode::Persistent),
             PriorState::Present { version, .. } => {
                 let version = Version::Exactly(version);
@@ -129,9 +137,9 @@ impl Store {
         // must not fail that way: the client needs the server's reply to learn what became of the
         // first copy.
         //
-        // Resending in a later session is safe. `ops` delete an ephemeral node of the required
-        // session, so the transaction fails once the server has expired that session.
-        if let (Transmission::First, Some(session)) = (transmission, switch.session) {
+        // Resending in a later session is safe. `ops` delete the marker, so the transaction fails
+        // once the server has expired the required session.
+        if let (Transmission::First, Some(session)) = (transmission, switch.required_session) {
             multi = multi.in_session(session);
         }
         if let Some(limit) = retries.time_left() {
@@ -167,11 +175,11 @@ impl Store {
         // The release's node proves nothing, so decide by the pointer, whose data is unique. A
         // pointer that is still absent may have been created and deleted again. That would have
         // changed the parent's `pzxid`.
-        let parent = match switch.before {
+        let parent = match switch.prior_pointer {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,
         };
         let after = CurrentState::new(pointer_node.as_ref(), parent.as_ref());
-        Ok(evidence::verdict(switch.before, Some(new_data), Content::Unique, after))
+        Ok(evidence::verdict(switch.prior_pointer, Some(new_data), Content::Unique, after))
     }
 }

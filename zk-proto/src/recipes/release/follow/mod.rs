@@ -33,6 +33,9 @@ pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
     /// Watches the pointer. Its `NodeView`s are snapshots, whose `revision` changes with each
     /// write, and is `None` without a node.
+    ///
+    /// Its `retry_trigger` works in both directions: callers of `FollowedRelease::ready` ask this
+    /// task for a retry, and the task tells them when the read has failed.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
@@ -42,7 +45,7 @@ pub(super) struct Follower<C: ReleaseCodec> {
 
 enum ReadOutcome {
     Release(Arc<str>, Settings),
-    /// The pointer is invalid, or a node is too large to read. The task schedules no retry.
+    /// The pointer is invalid, or a node is too large to read. The task sets no retry timer.
     Unreadable(CodecError),
     /// Nodes of the release are missing or wrong. The task retries, because a tool that copies the
     /// tree may still be writing them.
@@ -94,9 +97,9 @@ impl<C: ReleaseCodec> Follower<C> {
                 None => (ReadOutcome::Skipped, pointer.clone()),
             };
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
+            // The outcome belongs to `pointer`, but `latest_pointer` tells whether it is stale.
             self.publish(&pointer, &latest_pointer, outcome);
             if retry_timer.is_some() {
-                // Wake the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
             // If the pointer has changed during the read, handle that at once. Waiting would miss

@@ -18,18 +18,61 @@ use crate::{
     },
 };
 
+enum ViewChange<T> {
+    Show(NamedRelease<T>),
+    /// Keep the last release, and report why the current one is unusable.
+    Reject(CodecError),
+    /// As `Reject`, but the client may not read the release, so `ready` must fail.
+    Forbidden(CodecError),
+    /// There is no pointer, so show no release.
+    Clear,
+    /// Nothing was read, so keep the release.
+    Keep,
+    /// The pointer has changed during the read. Its new release will be published in a moment.
+    PointerChanged,
+}
+
+impl<T> ViewChange<T> {
+    /// Returns whether `FollowedRelease::ready`, which waits for the first result, may now succeed.
+    fn initializes_view(&self, pointer: &NodeView) -> bool {
+        let is_result = match self {
+            Self::Show(_) | Self::Reject(_) | Self::Clear => true,
+            Self::Forbidden(_) | Self::Keep | Self::PointerChanged => false,
+        };
+        // A pointer that has not been read yet also results in `Clear`, which must not count.
+        is_result && pointer.is_initialized()
+    }
+
+    fn apply(self, published: &mut Published<NamedRelease<T>>) {
+        let view = &mut published.observed;
+        match self {
+            Self::Show(release) => {
+                view.value = Some(Arc::new(release));
+                view.rejected = None;
+            }
+            Self::Reject(why) | Self::Forbidden(why) => view.rejected = Some(why),
+            Self::Clear => {
+                view.value = None;
+                view.rejected = None;
+            }
+            Self::Keep | Self::PointerChanged => {}
+        }
+    }
+}
+
 impl<C: ReleaseCodec> Follower<C> {
     /// Publishes the result of reading the release that `pointer` names.
     ///
     /// `latest_pointer` is the pointer's state after that read. It tells whether the view is stale
     /// by now, and has the error (`trouble`) if the pointer itself has become unreadable.
     pub(super) fn publish(&self, pointer: &NodeView, latest_pointer: &NodeView, outcome: ReadOutcome) {
-        let is_forbidden = matches!(outcome, ReadOutcome::Refused(ErrorCode::NoAuth));
         // Decode before `update`, so that the codec does not run under the publisher's mutex.
         let change = self.decode(pointer, outcome);
+        let is_forbidden = matches!(change, ViewChange::Forbidden(_));
+        let is_rejected = matches!(change, ViewChange::Reject(_) | ViewChange::Forbidden(_));
         // The task may read a rejected release many times. Report it once for each `revision`,
         // which identifies a write of the pointer, and is `None` if there is no pointer.
-        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer.revision() {
+        if is_rejected && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
         // `observed` is the subscribers' view. The closure returns true to wake them.
@@ -40,7 +83,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 // The task reads the new release next, but `is_stale` may have changed.
                 return true;
             }
-            published.is_initialized |= change.initializes_view(pointer, is_forbidden);
+            published.is_initialized |= change.initializes_view(pointer);
             change.apply(published);
             published.observed.revision = pointer.revision();
             if is_forbidden {
@@ -67,55 +110,12 @@ impl<C: ReleaseCodec> Follower<C> {
                 Err(why) => ViewChange::Reject(why),
             },
             ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
+            ReadOutcome::Refused(code @ ErrorCode::NoAuth) => ViewChange::Forbidden(CodecError::new(code)),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::PointerChanged,
             // The task skips the read if the pointer is missing or unchanged.
             ReadOutcome::Skipped if pointer.revision().is_none() => ViewChange::Clear,
             ReadOutcome::Skipped => ViewChange::Keep,
-        }
-    }
-}
-
-enum ViewChange<T> {
-    Show(NamedRelease<T>),
-    /// Keep the last release, and report why the current one is unusable.
-    Reject(CodecError),
-    /// There is no pointer, so show no release.
-    Clear,
-    /// Nothing was read, so keep the release.
-    Keep,
-    /// The pointer has changed during the read. Its new release will be published in a moment.
-    PointerChanged,
-}
-
-impl<T> ViewChange<T> {
-    /// Returns whether `FollowedRelease::ready`, which waits for the first result, may now succeed.
-    fn initializes_view(&self, pointer: &NodeView, is_forbidden: bool) -> bool {
-        let is_result = match self {
-            Self::Show(_) | Self::Clear => true,
-            // An unusable release counts too. But if the client may not read it, `ready` must fail
-            // with `read_error`.
-            Self::Reject(_) => !is_forbidden,
-            // Nothing new is known, so a `ready` that has failed must not succeed now.
-            Self::Keep | Self::PointerChanged => false,
-        };
-        // A pointer that has not been read yet also results in `Clear`, which must not count.
-        is_result && pointer.is_initialized()
-    }
-
-    fn apply(self, published: &mut Published<NamedRelease<T>>) {
-        let view = &mut published.observed;
-        match self {
-            Self::Show(release) => {
-                view.value = Some(Arc::new(release));
-                view.rejected = None;
-            }
-            Self::Reject(why) => view.rejected = Some(why),
-            Self::Clear => {
-                view.value = None;
-                view.rejected = None;
-            }
-            Self::Keep | Self::PointerChanged => {}
         }
     }
 }
