@@ -193,8 +193,10 @@ impl FaultySession {
         }
     }
 
-    /// Closes the connection or the session for the faults that begin exactly now. The model skips
-    /// stalls and suspensions, so this never runs for a fault that begins during one.
+    /// Closes the connection or the session for the faults that begin exactly now.
+    ///
+    /// The model jumps over stalls and suspensions, so a fault that begins during one closes
+    /// nothing. It only affects the connection attempts and requests that follow.
     fn start_due_faults(&mut self) {
         for period in self.periods.clone() {
             if period.from != self.wall_time {
@@ -309,6 +311,7 @@ impl FaultySession {
     /// Plays the server: answers each complete frame, which restarts the session timeout. An
     /// unresponsive server leaves the frames waiting, and one without a leader disconnects.
     fn answer_requests(&mut self, id: LinkId, now: Instant) {
+        // Read this first, because the loop restarts the session timeout.
         let is_expired = self.is_expired();
         if !self.is_server_responsive() {
             return;

@@ -2,7 +2,7 @@
 //!
 //! The folders mirror `src/session`: `link` (connections), `requests` and `watches`. The other
 //! files span all three. Begin with the harness in `support/pair.rs`, then read
-//! `requests/order.rs`.
+//! `requests/encoding.rs`.
 
 mod chroot;
 mod ending;

@@ -1,12 +1,12 @@
-//! Requests: their order, queueing, replies and failures.
+//! Requests: their encoding, queueing, replies and failures.
 //!
-//! Begin with `order` and `replies`. `capabilities` is about servers that do not support every
+//! Begin with `encoding` and `replies`. `capabilities` is about servers that do not support every
 //! operation.
 
 mod backlog;
 mod bundles;
 mod capabilities;
-mod order;
+mod encoding;
 mod oversize;
 mod replies;
 mod resend;

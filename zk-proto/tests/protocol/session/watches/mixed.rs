@@ -37,7 +37,7 @@ fn beside_a_recursive_watch_only_a_child_watch_is_set_on_the_server() {
 }
 
 #[test]
-fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_withdrawn() {
+fn a_withdrawn_recursive_watch_is_still_sent_if_a_persistent_one_depends_on_it() {
     let mut pair = connected_to(Before3_9);
     set_watch(&mut pair, &persistent("/a"), "persistent");
     let (request, _) = pair.watch_with(&recursive("/a"), 'r', "tree", SubmitOptions::default());
@@ -80,7 +80,7 @@ fn a_one_shot_watch_beside_a_recursive_one_reports_children_that_its_session_may
         set_watch(&mut pair, &GetChildren::new("/a"), "once");
 
         assert_eq!(pair.take_ops(), []);
-        assert_unreadable_child_fires_once(&mut pair, release);
+        change_unreadable_child_and_expect_event(&mut pair, release);
     }
 }
 
@@ -91,7 +91,7 @@ fn since_3_9_a_child_watch_survives_a_later_recursive_one() {
     set_watch(&mut pair, &recursive("/a"), "tree");
 
     assert_eq!(pair.take_ops(), []);
-    assert_unreadable_child_fires_once(&mut pair, Since3_9);
+    change_unreadable_child_and_expect_event(&mut pair, Since3_9);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn before_3_9_a_child_watch_is_restored_after_a_recursive_one_has_replaced_it() 
     assert_eq!(restore.relative_zxid(), child_watch_zxid, "a change in between must still fire");
     assert_eq!(restore.watch_paths(), WatchPaths { child: vec!["/a".into()], ..WatchPaths::default() });
     pair.answer(&restore, &[]);
-    assert_unreadable_child_fires_once(&mut pair, Before3_9);
+    change_unreadable_child_and_expect_event(&mut pair, Before3_9);
 }
 
 /// Until the child watch is restored, the server may miss changes for it. So each `setWatches` must
@@ -286,8 +286,9 @@ fn complete_watched_reads(pair: &mut Pair, path: &str) -> WatchFlags {
     }
 }
 
-/// Reports a change of a child of `/a` that the session may not read. Only a child watch sees it.
-fn assert_unreadable_child_fires_once(pair: &mut Pair, release: Release) {
+/// Reports a change of a child of `/a` that the session may not read. Only a child watch sees it,
+/// here the one tagged "once".
+fn change_unreadable_child_and_expect_event(pair: &mut Pair, release: Release) {
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", release.event_zxid()));
     assert_eq!(pair.take_events(), ["once: NodeChildrenChanged /a"]);
     assert_eq!(pair.take_ops(), []);

@@ -63,7 +63,7 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
 }
 
 #[test]
-fn later_watches_treat_a_persistent_watch_as_recursive_if_it_was_requested_so() {
+fn a_second_persistent_watch_keeps_the_recursive_mode() {
     let mut pair = connected_to(Before3_9);
     pair.watch(&recursive("/a"), 'r', "tree");
     let tree_request = pair.take_request();
@@ -77,8 +77,8 @@ fn later_watches_treat_a_persistent_watch_as_recursive_if_it_was_requested_so() 
 
     let sent = pair.take_requests();
     let [first, second, once] = [&sent[0], &sent[1], &sent[2]];
-    // The session now expects the events of the recursive mode for "first". A plain persistent
-    // request for "second" would switch the path to the other mode.
+    // The session derives the events of "first" from those of the recursive mode. A plain
+    // persistent request for "second" would switch the path to the other mode.
     let modes = [first, second].map(|request| request.record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
     // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
@@ -167,20 +167,25 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         answer_with_cversion(&mut pair, cversion);
         assert_eq!(pair.take_events(), [] as [&str; 0]);
 
-        // A deleted node needs no `exists`, because the recursive watch will report its creation.
-        pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
-        assert_eq!(pair.take_ops(), []);
-
-        // The recreated node starts at `cversion` 0, so 1 reveals an unreported change.
-        pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
-        pair.take_events();
-        answer_with_cversion(&mut pair, 1);
-        assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+        recreate_node_with_unreadable_child(&mut pair);
 
         // The session restores its watches, and checks for changes that it has missed meanwhile.
         pair.reconnect();
         assert_eq!(pair.take_ops(), [OpCode::SetWatches2, OpCode::Exists]);
     }
+}
+
+/// Deletes `/a`, and creates it again with an unreadable child. Asserts that "node" reports that.
+fn recreate_node_with_unreadable_child(pair: &mut Pair) {
+    // A deleted node needs no `exists`, because the recursive watch will report its creation.
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+    assert_eq!(pair.take_ops(), []);
+
+    // The recreated node starts at `cversion` 0, so 1 reveals an unreported change.
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
+    pair.take_events();
+    answer_with_cversion(pair, 1);
+    assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 }
 
 /// Answers the session's `exists` for the `cversion` of `/a`, and then its request for a child

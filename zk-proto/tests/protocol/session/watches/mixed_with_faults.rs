@@ -182,6 +182,8 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set separately");
 }
 
+/// The recursive watch carries the data watch. It cannot carry the child watch, because it misses
+/// unreadable children. So the child watch is also set on the server.
 #[test]
 fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     let mut pair = Pair::connected();
@@ -213,9 +215,8 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
-    // The child watch is not carried: a recursive watch misses unreadable children. But the server
-    // may lose a child watch briefly while it sets a recursive one. So the session also fires the
-    // child watch when the recursive watch reports a deleted child.
+    // The server may lose a child watch briefly while it sets a recursive one. So a deleted child
+    // fires the child watch, even if only the recursive watch reports it.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
@@ -281,9 +282,9 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
             assert!(pair.take_request().record::<GetChildrenRequest>().watch, "a recursive watch cannot carry it");
         }
         // The recursive addWatch fails with the connection. So the persistent watch can carry the
-        // child watch after all. The watch "second" is requested as persistent. Beside a recursive
-        // watch, it would be requested as recursive, so as not to replace that one.
+        // child watch after all.
         pair.disconnect();
+        // Beside a recursive watch, "second" would be requested as recursive. Now it need not be.
         pair.watch(&persistent("/a"), '2', "second");
 
         pair.connect(&Handshake::default());

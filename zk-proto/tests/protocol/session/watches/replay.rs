@@ -158,8 +158,9 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
     assert_eq!(pair.take_events(), [""; 0]);
 }
 
-/// A one-shot watch that shares a persistent watch must be replayed too if the server throttles the
-/// persistent one. Otherwise the one-shot watch would miss a change during the back-off.
+/// On a path with a persistent watch, the session fires one-shot watches itself, from the events of
+/// the persistent one. If the server throttles the replay of that watch, the one-shot watch must be
+/// replayed too. Otherwise it would miss a change during the back-off.
 #[test]
 fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     let mut pair = Pair::connected();
@@ -336,9 +337,9 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
 #[test]
 fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
     let mut pair = with_one_small_frame_per_transmit();
-    // The first frame has room only for the data watch of `/needs-two-frames`. So the replay plans
-    // to resume at that path, and to skip its data watch. The test then removes the path's watches,
-    // and the replay resumes at `/next` instead. There it must skip nothing.
+    // Between frames, the replay keeps a cursor: a path, and the kinds of watch already sent for
+    // it. The first frame has room only for the data watch of `/needs-two-frames`. The test then
+    // removes that path's watches, so the replay resumes at `/next`. There it must skip no kind.
     let removed = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),

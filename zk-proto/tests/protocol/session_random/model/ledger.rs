@@ -80,6 +80,17 @@ impl Watch {
     }
 }
 
+/// Changes of children that the session may not read. These are the one exception to the rule that
+/// an event precedes any reply that shows its change.
+#[derive(Default)]
+pub(crate) struct UnreadableChildren {
+    /// Transactions that only created or deleted such a child.
+    pub(crate) zxids: BTreeSet<i64>,
+    /// Watches that still owe an event for a change that a reply has shown. None may be left at the
+    /// end of a run.
+    pub(crate) overdue_watches: BTreeSet<u32>,
+}
+
 /// The caller's view of the session. Requests and watches are keyed by their tags.
 #[derive(Default)]
 pub(crate) struct Ledger {
@@ -102,11 +113,7 @@ pub(crate) struct Ledger {
     /// Whether a hostile server has replied `Unimplemented` at any time in this run. If so,
     /// `on_suspended` tolerates lost requests.
     saw_hostile_unimplemented: bool,
-    /// Transactions that only created or deleted a child that the session may not read.
-    pub(crate) unreadable_child_zxids: BTreeSet<i64>,
-    /// Watches that still owe an event for one of `unreadable_child_zxids`. A reply has already
-    /// shown the change. None may be left at the end of a run.
-    pub(crate) overdue_watches: BTreeSet<u32>,
+    pub(crate) unreadable_children: UnreadableChildren,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
     /// Requests that the caller tried to withdraw after they were sent. Each still gets an
@@ -138,7 +145,7 @@ impl Ledger {
     pub(crate) fn on_unwatch(&mut self, watch: u32) {
         self.ended_watches.extend(self.watches.remove(&watch).map(|watch| watch.id));
         self.awaiting_resync.remove(&watch);
-        self.overdue_watches.remove(&watch);
+        self.unreadable_children.overdue_watches.remove(&watch);
         self.recently_removed.insert(watch);
     }
 
@@ -154,7 +161,7 @@ impl Ledger {
 
     /// Notes that another process continues the session, and numbers its requests and watches from
     /// the start.
-    pub(crate) fn on_session_moved(&mut self) {
+    pub(crate) fn on_takeover(&mut self) {
         assert!(self.ended, "the session must be detached before it moves");
         self.ended = false;
         self.ended_watches.clear();
@@ -290,13 +297,13 @@ impl Ledger {
             let known = watch.watched_part(known);
             let shown = watch.watched_part(state);
             let only_children_differ = known.mzxid == shown.mzxid && known.pzxid != shown.pzxid;
-            let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_child_zxids.contains(&zxid));
+            let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_children.zxids.contains(&zxid));
             if only_children_differ && is_unreadable_child {
                 // In this one case, the event may follow the reply. A server before 3.9 keeps one
                 // watch mode per path, so a recursive watch on `/a` replaces a child watch on `/a`.
                 // The recursive watch gets no events for children that the session may not read.
                 // Such a change is reported only once the session has set the child watch again.
-                self.overdue_watches.insert(*tag);
+                self.unreadable_children.overdue_watches.insert(*tag);
             } else {
                 assert_eq!(known, shown, "{watch:?} missed a change of {path}");
             }
@@ -311,7 +318,7 @@ impl Ledger {
         }
         let Some(watch) = self.watches.get_mut(&tag) else { panic!("{tag} is not an active watch") };
         assert!(watch.is_set, "{tag} fired before its reply");
-        self.overdue_watches.remove(&tag);
+        self.unreadable_children.overdue_watches.remove(&tag);
         let needs_resync = self.awaiting_resync.remove(&tag);
         // A hostile server may refuse to restore a watch, which then ends without a resync.
         let is_refused = kind == WatchedEventKind::Unsupported;

@@ -208,7 +208,7 @@ impl RandomRun {
                 // A recursive watch gets no event for such a child. Before 3.9, it also replaces a
                 // child watch, which then fires only once the session has set it again. Tell the
                 // ledger to allow that delay.
-                self.ledger.unreadable_child_zxids.insert(self.ensemble.zxid());
+                self.ledger.unreadable_children.zxids.insert(self.ensemble.zxid());
                 changed
             }
         };
@@ -263,7 +263,7 @@ impl RandomRun {
             // `None`: the reply shows no node whose state the ledger could check.
             30..40 => self.submit(&WhoAmI, None),
             40..55 => self.toggle_partition(),
-            55..65 => self.move_session(),
+            55..65 => self.take_over_session(),
             _ => self.renew_if_expired(),
         }
     }
@@ -296,12 +296,12 @@ impl RandomRun {
     }
 
     /// Detaches the session and resumes it, as another process would.
-    fn move_session(&mut self) {
+    fn take_over_session(&mut self) {
         let mut config = self.session.config().clone();
         config.credentials = self.session.detach();
         self.drain_events();
         self.session = Session::new(config, self.rng.seed());
-        self.ledger.on_session_moved();
+        self.ledger.on_takeover();
         // The other process numbers its links from the beginning.
         self.links.clear();
     }
@@ -422,9 +422,9 @@ impl RandomRun {
         // The event for an unreadable child may follow a reply that shows the change. By now, it
         // must have arrived.
         assert!(
-            self.ledger.overdue_watches.is_empty(),
+            self.ledger.unreadable_children.overdue_watches.is_empty(),
             "no event for hidden children: {:?}",
-            self.ledger.overdue_watches
+            self.ledger.unreadable_children.overdue_watches
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What the session sends, and in which order.
+//! How the session encodes requests (opcodes, paths and payloads), and queues them for sending.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.

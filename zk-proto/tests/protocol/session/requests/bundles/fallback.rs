@@ -1,0 +1,116 @@
+//! When a *bundle* (a shared `multiRead`) is lost or fails, the session resends its reads singly.
+//!
+//! `submit_reads(pair, "ab")` reads `/a` and `/b`, with the tags `a` and `b`. `abbreviate` writes
+//! their bundle as `(ab)`, and a write as `=`. The [parent module](super) describes the setup.
+
+use super::{ANY_ZXID, abbreviate, answer_bundle, reply_body, submit_reads, submit_write, supporting_bundles};
+use crate::session::support::*;
+
+#[test]
+fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "ab");
+    pair.submit(&GetData::new("/c"), 'c');
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "d");
+    assert_eq!(abbreviate(&pair.take_requests()), ["(ab)", "c", "=", "d"]);
+    submit_reads(&mut pair, "e");
+
+    pair.reconnect();
+
+    // `c` and `w` come from `Pair::submit`, so they fail. `d` comes from `submit_small`, so it is
+    // resent. `e` was never sent.
+    assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    let sent = pair.take_requests();
+    assert_eq!(abbreviate(&sent), ["a", "b", "d", "e"]);
+    sent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
+    assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
+    assert_eq!(pair.session().metrics().queued_bytes, 0);
+}
+
+#[test]
+fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "abc");
+    pair.flush();
+
+    // A negative frame length makes the session disconnect.
+    pair.deliver(&(-1_i32).to_be_bytes());
+    pair.connect(&Handshake::default());
+
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
+    let refusals: [(ErrorCode, Bytes); 4] = [
+        (ErrorCode::MarshallingError, Bytes::new()),
+        (ErrorCode::Ok, Bytes::new()),
+        (ErrorCode::Ok, data_body(b"as if it were one read")),
+        (ErrorCode::Ok, reply_body(&[])),
+    ];
+    for (err, body) in refusals {
+        let mut pair = Pair::connected();
+        submit_reads(&mut pair, "abc");
+        let sent = pair.take_request();
+
+        pair.deliver(&reply(sent.xid, ANY_ZXID, err, &body));
+
+        let again = pair.take_requests();
+        assert_eq!(abbreviate(&again), ["a", "b", "c"], "{err} {body:?}");
+        again.iter().for_each(|request| pair.answer(request, &data_body(b"")));
+        assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "c: Ok"]);
+        assert_eq!(pair.session().metrics().queued_bytes, 0);
+    }
+}
+
+#[test]
+fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "abc");
+    let sent = pair.take_request();
+
+    answer_bundle(&mut pair, &sent, &[Ok(b"1")]);
+
+    assert_eq!(pair.take_events(), ["a: Ok"]);
+    // Too few results make the reply malformed, so the session falls back to single reads.
+    assert_eq!(abbreviate(&pair.take_requests()), ["b", "c"]);
+}
+
+/// An unexpected error may be due to the bundle itself, such as its size. Single reads may succeed.
+#[test]
+fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "abcd");
+    for frames in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
+        let sent = pair.take_requests();
+        assert_eq!(abbreviate(&sent), frames);
+        sent.iter().for_each(|request| pair.refuse(request, ErrorCode::SystemError));
+    }
+    assert_eq!(pair.take_events().len(), 4, "a single read's error is final");
+}
+
+/// Both of these replies normally make the session resend the reads of a bundle singly. Here, a
+/// later write is already in flight, so resending would break the order of requests.
+#[test]
+fn reads_are_never_resent_after_a_later_request() {
+    for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, reply_body(&[]))] {
+        let mut pair = supporting_bundles();
+        submit_reads(&mut pair, "ab");
+        submit_write(&mut pair, 'w');
+        let sent = pair.take_requests();
+
+        pair.deliver(&reply(sent[0].xid, ANY_ZXID, err, &body));
+
+        // Resent reads would see the later write, so both fail instead.
+        let is_failed = |event: &Event<_, _>| match event {
+            Event::Reply { result: Err(_), .. } => true,
+            // A read whose result is missing gets an empty body, which fails to decode.
+            Event::Reply { result: Ok(reply), .. } => reply.clone().decode::<GetData<'_>>().is_err(),
+            _ => false,
+        };
+        assert_eq!(pair.take_raw_events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
+        pair.answer(&sent[1], &stat_body());
+        assert_eq!(pair.take_ops(), [], "{err}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Each read gets its own result, although it was sent in a *bundle*, a shared `multiRead`.
+//!
+//! `submit_reads(pair, "ab")` reads `/a` and `/b`, with the tags `a` and `b`. The
+//! [parent module](super) describes the setup.
+
+use zk_proto::record::{ErrorResponse, MultiResponse, MultiResult};
+
+use super::{
+    answer_bundle, bundled_paths, read_counts, reply_body, submit_reads, submit_small, supporting_bundles,
+    take_read_results,
+};
+use crate::session::support::*;
+
+#[test]
+fn each_read_of_a_bundle_gets_its_own_result() {
+    let mut pair = supporting_bundles();
+    let (ok_before, errors_before) = read_counts(&pair);
+    submit_reads(&mut pair, "abcd");
+    let sent = pair.take_request();
+    assert_eq!(bundled_paths(&sent), ["/a", "/b", "/c", "/d"]);
+
+    let all = [Ok(&b"first"[..]), Err(ErrorCode::NoNode), Ok(b""), Err(ErrorCode::NoAuth)];
+    answer_bundle(&mut pair, &sent, &all);
+
+    let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
+    assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    // Like any reply, that of a bundle tells the session the server's zxid.
+    assert_eq!(pair.session().last_zxid().0, pair.zxid);
+    assert_eq!(read_counts(&pair), (ok_before + 2, errors_before + 2));
+    let metrics = pair.session().metrics();
+    // The metrics show only `getData`, and no `multiRead`.
+    assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
+    assert_eq!(metrics.in_flight, 0);
+    assert_eq!(metrics.queued, 0);
+    assert_eq!(metrics.queued_bytes, 0);
+}
+
+#[test]
+fn equal_reads_share_a_result() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "abaab");
+    let sent = pair.take_request();
+    assert_eq!(bundled_paths(&sent), ["/a", "/b"]);
+
+    answer_bundle(&mut pair, &sent, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
+
+    let a = ('a', "1".to_owned());
+    let b = ('b', "Server(NoNode)".to_owned());
+    assert_eq!(take_read_results(&mut pair), [a.clone(), b.clone(), a.clone(), a, b]);
+}
+
+#[test]
+fn each_read_keeps_its_time_limit() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "a");
+    let limit = with_timeout(SECOND);
+    submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
+    submit_reads(&mut pair, "c");
+    let sent = pair.take_request();
+
+    pair.advance(2 * SECOND);
+    assert_eq!(pair.take_events(), ["b: TimedOut { sent: Perhaps }"]);
+    answer_bundle(&mut pair, &sent, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
+
+    assert_eq!(take_read_results(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
+}
+
+#[test]
+fn an_error_in_a_results_header_fails_only_that_read() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "abc");
+    let sent = pair.take_request();
+    let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
+    // As ClickHouse Keeper writes it: the read's own operation, and no body.
+    let body = [failed, reply_body(&[Ok(b"2"), Ok(b"3")])].concat();
+
+    pair.answer(&sent, &body);
+
+    let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
+    assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
+    // The session has its own parser for bundles. `MultiResponse` must read and write this form
+    // too.
+    let decoded: MultiResponse = Decoder::new(body.clone().into()).get().unwrap();
+    assert_eq!(decoded.entries[0].body, MultiResult::Error(ErrorResponse { err: ErrorCode::NoNode }));
+    assert_eq!(record(&decoded), body);
+}
+
+/// A throttling server would refuse single reads too, so the session does not resend them.
+#[test]
+fn an_error_of_the_whole_request_is_that_of_each_read() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "ab");
+    pair.refuse_next(ErrorCode::ThrottledOp);
+    assert_eq!(pair.take_events(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
+}
