@@ -7,6 +7,9 @@
 //! has answered in the last sixteenth of the session timeout. At 100 replies a second and a timeout
 //! of 10 s, it is 32 + 62 reads.
 //!
+//! Two limits enforce the window. One is weighted: a read takes as much room as 16 writes. The
+//! other simply counts requests.
+//!
 //! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
 //! `BulkWrites`, and closing with a backlog.
 //!
@@ -54,11 +57,10 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
-/// The reads widen the window to 32 + 125 reads. A read takes as much room as 16 writes, so all
-/// 2,400 writes would fit. A heartbeat would wait behind them for 12 s, and the lock would be lost.
+/// The reads widen the window to 32 + 125 reads. By the weighted limit alone, all 2,400 writes
+/// would fit. A heartbeat would wait behind them for 12 s, and the lock would be lost.
 ///
-/// So the window also limits the number of requests, here to 512 + 125. The server answers that
-/// many in about 3 s.
+/// But the other limit allows only 512 + 125 requests, which the server answers in about 3 s.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -123,8 +125,9 @@ fn a_server_holds_about_8_mib_of_large_replies() {
             peak = peak.max(env.client.metrics().in_flight);
         }
 
-        // 8 MiB hold about 84 replies of 100 kB. The window forgets a quarter of them at a time,
-        // which leaves 63 to 84. The minimum adds little: it shrinks to about 5 such large reads.
+        // 8 MiB hold about 84 replies of 100 kB. The window forgets old replies a quarter at a
+        // time, so it counts 63 to 84. Its minimum is only about 5 reads of this size. That makes
+        // 68 to 89, and the bounds leave some slack.
         assert!((64..=96).contains(&peak), "{peak} in flight");
     });
 }

@@ -18,6 +18,9 @@ const BURST: usize = 800;
 /// The minimum window for writes that a recipe does not retry.
 const UNRETRIED_WRITE_WINDOW: usize = 64;
 
+/// The minimum window for all other writes.
+const ORDINARY_WRITE_WINDOW: usize = 512;
+
 type Spawned<T> = Vec<smol::Task<T>>;
 
 /// Creates `/q` and `/t`, and waits until the window of `env.client` is back at its minimum.
@@ -85,8 +88,7 @@ fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
 
             let puts = spawn_puts(&env, &queue, BURST).await;
 
-            // 512 is the minimum window for ordinary writes.
-            assert_eq!(env.client.metrics().in_flight, 512);
+            assert_eq!(env.client.metrics().in_flight, ORDINARY_WRITE_WINDOW);
             assert_eq!(count_done(puts).await, BURST);
             assert_eq!(env.children("/q").len(), BURST);
         });
@@ -102,6 +104,16 @@ async fn create_after_read(client: Client, path: String, is_transaction: bool) -
     matches!(transact(&client, RetryPolicy::default(), create).await, Ok(Outcome::Applied(())))
 }
 
+/// Makes the server lose creates below `/t` in a way that the recipes cannot retry.
+///
+/// A recipe retries if `/t` is unchanged, which proves that no create was applied. So the first
+/// write gets through, and changes `/t`. A recipe then cannot tell whether its node was never
+/// created, or was created and deleted again.
+fn stop_answering_at_second_write(env: &TestEnv) {
+    let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
+    env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
+}
+
 #[test]
 fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     const CALLS: usize = 300;
@@ -110,12 +122,7 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
             prepare_idle_queue(&env).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
             env.limit_replies_per_second(20);
-            // The test needs lost creates that the recipes cannot retry. They do retry if `/t` is
-            // unchanged, which proves that no create was applied. So let the first write change
-            // `/t`, and stall at the second. A recipe then cannot tell whether its node was never
-            // created, or was created and deleted again.
-            let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
-            env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
+            stop_answering_at_second_write(&env);
             let create = |number| create_after_read(env.client.clone(), format!("/t/{number}"), is_transaction);
             let calls = Vec::from_iter((0..CALLS).map(|number| env.spawn(create(number))));
 

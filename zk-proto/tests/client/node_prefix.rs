@@ -96,7 +96,7 @@ fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
         // A stalled server holds the first create back. The acquire retries, gets node 0, and
         // releases it. The first create may still be applied, so the client keeps searching for its
         // node, and must not mistake node 1 for it.
-        env.disconnect_at_next(OpCode::Create2, Lost::RequestUntilStallEnds);
+        env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
         drop(prefixed_lock(&env.client).acquire().await.unwrap());
 
         let unpolled = start_acquire(&env).await;

@@ -153,7 +153,7 @@ fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
         turn_on_early_deletes(&env).await;
         // The connection breaks at the put's `multi`, so the client resends the put. A stalled
         // server keeps the first copy, and may still apply it later.
-        env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
+        env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
 
         put_all(&queue, 1).await;
         env.sleep_ms(100).await;

@@ -150,15 +150,7 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
         server.answer(&SyncResponse { path: Some(Text::from("/")) });
         server.answer(&GetEphemeralsResponse { ephemerals: Some(vec![Some(Text::from("/job-0000000007"))]) });
         server.run_until_idle();
-        // Make the `exists` fail. A reply with the wrong xid breaks the connection, and after two
-        // of those, the session stops resending the request.
-        for _ in 0..2 {
-            assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
-            let request = server.requests.pop_front().unwrap();
-            server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
-            server.deliver();
-            server.connect(SESSION);
-        }
+        fail_pending_exists(&mut server, "/job-0000000007");
     }
     assert!(!matches!(kept.state(), KeptState::Present(_)));
 }
@@ -227,7 +219,8 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
         assert!(waiter.is_pending());
         server.run_until_idle();
     }
-    // The release sees that the node is still there, and deletes it.
+    // The first `exists` is the release's, because the waiter had to list the session's nodes
+    // before it sent its own. The release sees that the node is still there, and deletes it.
     let stat = Stat { czxid: Zxid(10), ephemeral_owner: SESSION, ..Stat::default() };
     server.answer(&ExistsResponse { stat });
     assert!(release.is_pending());
@@ -272,6 +265,27 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     assert_eq!(server.pending_paths(), ["/lock/job_0000000000"]);
 }
 
+/// A reply with the wrong xid breaks the connection. After two of those, the session stops
+/// resending the request, and fails it.
+fn fail_pending_exists(server: &mut ScriptedServer, path: &str) {
+    for _ in 0..2 {
+        assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec![path]));
+        let request = server.requests.pop_front().unwrap();
+        server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
+        server.deliver();
+        server.connect(SESSION);
+    }
+}
+
+/// This only has to compile. If `data` were generic, `as_ref` could not infer its type, and the
+/// `Arc` would not coerce to `&[u8]`.
+#[test]
+fn data_accepts_arguments_that_need_inference_or_coercion() {
+    let (_server, client) = ScriptedServer::connected();
+    let host = String::from("host-7");
+    let _lock = Lock::new(&client, "/h").unwrap().data(host.as_ref()).data(&Arc::new(vec![7]));
+}
+
 #[test]
 fn all_recipes_take_a_string_as_data() {
     let script = async |env: TestEnv| -> Result<(), Box<dyn std::error::Error>> {
@@ -285,9 +299,6 @@ fn all_recipes_take_a_string_as_data() {
             DoubleBarrier::new(client, "/e", 1)?.text(&host).enter().await?,
             LeaderLatch::new(client, "/f")?.text(&host).campaign(),
             KeptNode::new(client, "/g")?.text(&host).keep(),
-            // If `data` were generic, `as_ref` could not infer its type, and the `Arc` would not
-            // coerce to `&[u8]`. This lock is never acquired, so only seven nodes exist.
-            Lock::new(client, "/h")?.data(host.as_ref()).data(&Arc::new(vec![7])),
         );
         env.wait_for_retries().await;
 

@@ -51,7 +51,7 @@ fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
         // A stalled server keeps the guard's transaction, and may still apply it. A later node with
         // the same path would pass the transaction's check of the lock node. So the client delays
         // the deletion of its node, for much longer than a try will wait.
-        env.disconnect_at_next(OpCode::Multi, Lost::RequestUntilStallEnds);
+        env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         env.client.connected().await.unwrap();
         drop(held);

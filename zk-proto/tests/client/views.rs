@@ -166,7 +166,8 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         let tree_view = tree.synced().await.unwrap();
         let children_view = children_cache.synced().await.unwrap();
-        // A view's `synced()` is the zxid of its last resync. The bursts must not change it.
+        // Unlike a cache's `synced()`, that of a view is a getter: it returns the zxid of the last
+        // resync. The bursts must not change it.
         let synced_at = (tree_view.synced(), children_view.synced());
 
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
@@ -257,10 +258,11 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
     }
 }
 
-/// The *pointer* is the node `current`, whose data names one of its siblings. The writer creates
-/// `v2`, points to it, and deletes `v1`, so on the server the pointer never dangles.
+/// Each of the apps `/t/a`, `/t/b` and `/t/c` has a *pointer*: the node `current`, whose data names
+/// one of its siblings. App by app, the writer creates `v2`, points to it, and deletes `v1`. So on
+/// the server, no pointer ever dangles.
 ///
-/// It could dangle in the cache. A new node may replace a deleted one, so the cache holds both
+/// One could dangle in the cache. A new node may replace a deleted one, so the cache holds both
 /// changes back, and shows them in one step:
 ///
 /// * The removal of `/t/a/v1` waits, and the new `/t/b/v2` is held back with it.
@@ -305,9 +307,9 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
-        // The cache handles changes in order, so it reads `/t/first` before it turns to the
-        // deletion. By then it has the event for `/t/new`. The removal thus waits for the read of
-        // `/t/new`, which the server never answers.
+        // `/t/first` only delays the deletion until the cache has the event for `/t/new`: the cache
+        // handles changes in order, and must read `/t/first`. The removal then waits for the read
+        // of `/t/new`, which the server never answers.
         env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
         env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
         env.sleep_ms(100).await;

@@ -16,6 +16,7 @@
 //! # Timing
 //!
 //! * By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
+//!   With an explicit `recheck_interval`, it checks up to 32 nodes per interval.
 //! * Recipes take turns to check a node. Each lock has its own turn, and all caches share one.
 //! * A recipe pauses for up to half an interval before it asks for a check. Bounds allow one more
 //!   interval for that.
@@ -204,6 +205,7 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_while_hidden()
 
             env.change_without_events(change).await;
             assert_eq!(cache.children("/app"), ["0", "1", "2"], "the events were withheld");
+            // The cache knows four nodes: `/app` and its three children.
             env.sleep_ms(MAX_DETECTION_MS).await;
 
             assert_current(&cache, env);

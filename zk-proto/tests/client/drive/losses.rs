@@ -134,10 +134,14 @@ fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
 }
 
 /// Closes the client's first and only connection. The client then tries to reconnect for 3 s, a
-/// third of the session timeout, to the listeners that the test has set. Returns `last_loss`.
-fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
+/// third of the session timeout, to the listeners that the test has set.
+fn begin_outage(driven: &mut DrivenClient) {
     driven.net.socket(0).borrow_mut().is_closed_by_server = true;
     advance_in_steps(driven, TIMEOUT / 3);
+}
+
+fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
+    begin_outage(driven);
     driven.client.last_loss().unwrap()
 }
 
@@ -184,9 +188,9 @@ fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
 fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
     driven.net.set_listener(&ADDRESSES, Listener::Closing);
-    report_after_outage(&mut driven);
-    // Extend the outage from 3 s to 7.4 s. The session, with its timeout of 9 s, survives. But an
-    // election of more than three quarters of the timeout would be reported as too long.
+    begin_outage(&mut driven);
+    // Extend the outage from 3 s to 7.4 s, which the session survives. That is over three quarters
+    // of its timeout, so a client that mistook this for an election would report a slow election.
     advance_in_steps(&mut driven, Duration::from_millis(4_400));
 
     driven.net.set_listener(&ADDRESSES, Listener::Answering);

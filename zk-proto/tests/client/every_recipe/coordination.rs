@@ -74,7 +74,7 @@ fn contenders_of_one_client_without_unique_names() {
             env.sleep_ms(1).await;
             holders.set(0);
             // The release may fail, but only because of the fault.
-            env.none_if_injected_error(held.release().await);
+            env.ok_unless_injected(held.release().await);
         };
         zip(work(), zip(work(), work())).await;
     });
@@ -133,7 +133,7 @@ fn several_locks() {
         let all = env.retry_once(async || ours.acquire().await).await;
         env.delete_holder_node(all.get("/b").unwrap().path()).await;
         assert_eq!(all.lost().await, ("/b", Loss::Removed));
-        env.none_if_injected_error(all.release().await);
+        env.ok_unless_injected(all.release().await);
         // This would hang if the release had left our node of `/a` behind.
         drop(MultiLock::new(&env.other_client, ["/a", "/b"]).unwrap().acquire().await.unwrap());
     });
@@ -151,7 +151,7 @@ async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: 
     env.delete_holder_node(leases[0].path()).await;
     assert_eq!(leases[0].status(), LockStatus::Lost(Loss::Removed));
     let second_lease = leases.pop().unwrap();
-    env.none_if_injected_error(second_lease.release().await);
+    env.ok_unless_injected(second_lease.release().await);
 
     let rivals = theirs.acquire_many(2).await.unwrap();
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
@@ -290,7 +290,7 @@ fn a_double_barrier() {
         let theirs = new(&env.other_client);
         // As `retry_once`, but waits before the retry. A refused attempt may leave its node for a
         // moment, and the retry would count that node as the second member.
-        let enter = async |limit| match env.none_if_injected_error(ours.enter_timeout(limit).await) {
+        let enter = async |limit| match env.ok_unless_injected(ours.enter_timeout(limit).await) {
             Some(entered) => entered,
             None => {
                 env.wait_for_retries().await;
@@ -312,7 +312,7 @@ fn a_double_barrier() {
                 // out.
                 let Some(inside) = enter(SECOND * 60).await else { return };
                 env.sleep_ms(our_exit_delay_ms).await;
-                env.none_if_injected_error(inside.leave().await);
+                env.ok_unless_injected(inside.leave().await);
             };
             let their_part = async {
                 env.sleep_ms(their_entry_delay_ms).await;
@@ -347,7 +347,7 @@ fn a_persistent_node_that_accepts_changes() {
         let path = wait_and_check_node(&env, &kept, "first").await;
         env.other_client.set_data(&path, b"foreign").await.unwrap();
         wait_and_check_node(&env, &kept, "foreign").await;
-        if env.none_if_injected_error(kept.remove().await).is_some() {
+        if env.ok_unless_injected(kept.remove().await).is_some() {
             assert_eq!(env.data(&path), None);
         }
     });
@@ -362,7 +362,7 @@ fn a_node_with_a_ttl() {
         // This waits 12 s, longer than the TTL, so the client must have refreshed the node.
         wait_and_check_node(&env, &kept, "first").await;
         assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
-        if env.none_if_injected_error(kept.remove().await).is_some() {
+        if env.ok_unless_injected(kept.remove().await).is_some() {
             assert_eq!(env.data("/a/node"), None);
         }
     });
@@ -377,7 +377,7 @@ fn members_of_kazoos_parties() {
             // wait.
             env.wait_for_retries().await;
             assert_eq!(env.children("/a"), [member.name()]);
-            env.none_if_injected_error(member.leave().await);
+            env.ok_unless_injected(member.leave().await);
         }
     });
 }

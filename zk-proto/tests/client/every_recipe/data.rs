@@ -19,20 +19,20 @@ use crate::prelude::*;
 
 impl TestEnv {
     /// Checks that a write is reported as applied, or as `Unknown` after a lost connection.
-    fn expect_applied<T>(&self, outcome: Outcome<T>) {
+    fn expect_applied_or_unknown<T>(&self, outcome: Outcome<T>) {
         let outcome = outcome.map(|_| ());
         let was_reply_lost = outcome == Outcome::Unknown && self.has_lost_connection();
         assert!(outcome == Outcome::Applied(()) || was_reply_lost, "{outcome:?}");
     }
 
-    /// As `expect_applied`, but first waits until a stalled server has applied a late write. The
-    /// caller can then check the server's data.
+    /// As `expect_applied_or_unknown`, but first waits until a stalled server has applied a late
+    /// write. The caller can then check the server's data.
     async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
         if matches!(outcome, Outcome::Unknown) && self.has_late_write() {
             // Sleeps for 12 s, which outlasts both back-offs and stalls.
             self.wait_for_retries().await;
         }
-        self.expect_applied(outcome);
+        self.expect_applied_or_unknown(outcome);
     }
 
     /// Checks that a node exists exactly if its create succeeded. An error that leaves the outcome
@@ -42,7 +42,7 @@ impl TestEnv {
             assert!(self.has_lost_connection());
         } else {
             // This panics on an error that no injected fault explains.
-            let has_succeeded = self.none_if_injected_error(result).is_some();
+            let has_succeeded = self.ok_unless_injected(result).is_some();
             assert_eq!(has_succeeded, self.data(path).is_some(), "{path}");
         }
     }
@@ -84,7 +84,7 @@ fn additions_that_share_a_write() {
             // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
             // added.
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
-            env.expect_applied(outcome);
+            env.expect_applied_or_unknown(outcome);
         }
         // The additions share one write, so both are applied or neither is. This test does not wait
         // for a late write, so `get` may have read the total before it.
@@ -120,7 +120,7 @@ fn writes_of_a_shared_value_and_a_shared_map() {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap();
         let outcome = env.retry_once(async || value.set_if_missing(&"first".into()).await).await;
         // No need to wait for a late write: `set_if_missing` retries while the node is missing.
-        env.expect_applied(outcome);
+        env.expect_applied_or_unknown(outcome);
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
         let outcome = env.retry_once(async || map.set("a/b", &"first".into()).await).await;
         env.expect_eventually_applied(outcome).await;
@@ -161,11 +161,11 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
         let outcome = env.retry_once(async || ours.publish(&settings(value)).await).await;
         if outcome == Outcome::Unknown {
             assert!(!env.can_determine_outcome());
-            // The check below needs the old release to be gone. Only a `publish` that knows of its
-            // success is required to delete it.
+            // The check below needs the old release to be gone. After `Unknown`, `publish` may not
+            // have pruned it.
             ours.prune().await.unwrap();
         }
-        env.expect_applied(outcome);
+        env.expect_applied_or_unknown(outcome);
         env.wait_for_retries().await;
         assert_eq!(theirs.current().value(), Some(&settings(value)));
         assert_eq!(env.children("/a/releases").len(), 1, "neither an old release nor a draft is left");
@@ -173,7 +173,7 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
     // Expose `list` and `switch_to` to faults too. The only release left is the current one.
     let names = env.retry_once(async || ours.list().await).await;
     let outcome = env.retry_once(async || ours.switch_to(&names[0]).await).await;
-    env.expect_applied(outcome);
+    env.expect_applied_or_unknown(outcome);
 }
 
 #[test]

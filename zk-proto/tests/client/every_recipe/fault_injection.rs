@@ -22,7 +22,7 @@ const LOST_REPLY: Fault = Fault::Disconnect(Lost::Reply);
 
 /// The server stalls, and applies a write only after the client has given up the connection. The
 /// request is delayed, not lost.
-const LATE_WRITE: Fault = Fault::Disconnect(Lost::RequestUntilStallEnds);
+const LATE_WRITE: Fault = Fault::Disconnect(Lost::RequestHeldByStall);
 
 /// How many of the requests that follow a lost reply are tested with a refusal. They include the
 /// reads with which the client finds out whether its write was applied.
@@ -167,7 +167,7 @@ fn inject_faults(env: &TestEnv, plan: FaultPlan) -> smol::channel::Receiver<()> 
     let (report_stall, stall_begun) = smol::channel::bounded(1);
     env.set_fault_filter(move |position, _| {
         let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
-        if let Fault::Disconnect(Lost::RequestUntilStallEnds) = fault {
+        if let Fault::Disconnect(Lost::RequestHeldByStall) = fault {
             report_stall.try_send(()).unwrap();
         }
         Some(*fault)
@@ -223,11 +223,19 @@ impl TestEnv {
     /// Returns the value of a call, or `None` if an injected refusal or session expiry made it
     /// fail. Panics on any other error. That includes `ThrottledOp`, which recipes must retry.
     #[track_caller]
-    pub(super) fn none_if_injected_error<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
-        let error = match result {
-            Ok(value) => return Some(value),
-            Err(error) => error.into(),
-        };
+    pub(super) fn ok_unless_injected<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.expect_injected_error(&*error.into());
+                None
+            }
+        }
+    }
+
+    /// Panics unless an injected refusal or session expiry explains `error`.
+    #[track_caller]
+    pub(super) fn expect_injected_error(&self, error: &(dyn StdError + 'static)) {
         let is_injected = |error: &Error| {
             self.faults().iter().any(|fault| match fault {
                 Fault::Refuse(ErrorCode::ThrottledOp) => false,
@@ -238,8 +246,7 @@ impl TestEnv {
                 }
             })
         };
-        assert!(client_error(&*error).is_some_and(is_injected), "{error:?}");
-        None
+        assert!(client_error(error).is_some_and(is_injected), "{error:?}");
     }
 
     /// Returns whether the client must be able to find out if its write was applied. That holds
@@ -249,7 +256,7 @@ impl TestEnv {
     }
 
     pub(super) fn has_late_write(&self) -> bool {
-        matches!(self.faults()[..], [Fault::Disconnect(Lost::RequestUntilStallEnds)])
+        matches!(self.faults()[..], [Fault::Disconnect(Lost::RequestHeldByStall)])
     }
 
     /// Makes a call, and once more if a fault has made it fail. The second must succeed.
@@ -257,7 +264,7 @@ impl TestEnv {
         &self,
         mut call: impl AsyncFnMut() -> Result<T, E>,
     ) -> T {
-        match self.none_if_injected_error(call().await) {
+        match self.ok_unless_injected(call().await) {
             Some(value) => value,
             None => call().await.map_err(Into::into).expect("the fault happens only once"),
         }

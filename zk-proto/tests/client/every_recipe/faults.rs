@@ -19,6 +19,8 @@ use crate::prelude::*;
 
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
+///
+/// `name` is the recipe's entry in `list.rs`. It selects the few exceptions in this file.
 pub(super) fn check(name: &str, recipe: &Recipe) {
     // In this test case, a plain `ensure_path` creates the other member's node. If that write were
     // applied late, it could bring the node back after its deletion, which no recipe can prevent.
@@ -40,7 +42,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         ]
         .concat(),
         Recipe::Waiting(recipe) => run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
-        Recipe::OneShot(make_call) => run_with_faults(async |env| call_once(env, *make_call).await),
+        Recipe::OneShot(new_handle) => run_with_faults(async |env| call_once(env, *new_handle).await),
         Recipe::CountedWrite(recipe) => run_with_faults(async |env| check_write_count(env, name, recipe).await),
     };
     assert_writes_match_allowed_roots(name, &written);
@@ -106,7 +108,7 @@ async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
         Recipe::Exclusive(_) | Recipe::Watching(_) => {}
         Recipe::KeptNode(keep) => keep_after_other_client(env, *keep).await,
         Recipe::Waiting(recipe) => block_after_other_client(env, recipe).await,
-        Recipe::OneShot(make_call) => call_after_other_client(env, *make_call).await,
+        Recipe::OneShot(new_handle) => call_after_other_client(env, *new_handle).await,
         Recipe::CountedWrite(recipe) => write_after_other_client(env, recipe).await,
     }
 }
@@ -152,10 +154,9 @@ async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
 
 /// Makes the same call from both clients. If it creates a node, ours may rightly fail with
 /// `NodeExists`. Any other error must come from the fault.
-async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls) {
-    // `make_call` creates a recipe handle, and returns a closure that makes one call on it.
-    make_call(&env.other_client)().await.unwrap();
-    let result = make_call(&env.client)().await;
+async fn call_after_other_client(env: &TestEnv, new_handle: fn(&Client) -> Calls) {
+    call_on_new_handle(new_handle, &env.other_client).await.unwrap();
+    let result = call_on_new_handle(new_handle, &env.client).await;
     let client_error = result.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
     let found_their_node = client_error.is_some_and(|error| error.code() == Some(ErrorCode::NodeExists));
     if !found_their_node {
@@ -164,10 +165,9 @@ async fn call_after_other_client(env: &TestEnv, make_call: fn(&Client) -> Calls)
 }
 
 async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
-    // Like `make_call` above, `new` returns a closure that makes one write.
-    (recipe.new)(&env.other_client)().await.unwrap();
+    call_on_new_handle(recipe.new, &env.other_client).await.unwrap();
     let theirs = Applied::Yes;
-    let ours = check_outcome(env, (recipe.new)(&env.client)().await);
+    let ours = check_outcome(env, call_on_new_handle(recipe.new, &env.client).await);
     env.wait_for_retries().await;
     assert_count_matches((recipe.count_applied)(env), &[theirs, ours]);
 }
@@ -206,7 +206,7 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     // A guard without a release method returns `None`, and is just dropped.
     if let Some(release) = holder.release() {
         // The release may fail because of the fault. Any other error panics.
-        if env.none_if_injected_error(release.await).is_some() {
+        if env.ok_unless_injected(release.await).is_some() {
             assert!(env.data(&node).is_none(), "{node} is left");
         }
     }
@@ -263,7 +263,7 @@ async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
     assert!(String::from_utf8_lossy(&env.data(&path).unwrap()).contains("mine too"));
     assert!(env.czxid(&path) == created || env.has_lost_session(), "it was replaced");
 
-    if env.none_if_injected_error(keeper.remove().await).is_some() {
+    if env.ok_unless_injected(keeper.remove().await).is_some() {
         assert!(env.data(&path).is_none(), "{path} is left");
     }
 }
@@ -284,13 +284,19 @@ async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     env.wait_for_retries().await;
     let ended_while_blocked = waiter.is_finished();
     (recipe.unblock)(&env.other_client).await.unwrap();
-    if env.none_if_injected_error(waiter.await).is_some() {
+    if env.ok_unless_injected(waiter.await).is_some() {
         assert!(!ended_while_blocked || env.has_lost_session(), "it has not waited");
     }
 }
 
-async fn call_once(env: &TestEnv, make_call: fn(&Client) -> Calls) {
-    check_outcome(env, make_call(&env.client)().await);
+async fn call_once(env: &TestEnv, new_handle: fn(&Client) -> Calls) {
+    check_outcome(env, call_on_new_handle(new_handle, &env.client).await);
+}
+
+/// Creates a recipe handle, makes one call on it, and drops it.
+async fn call_on_new_handle(new_handle: fn(&Client) -> Calls, client: &Client) -> Fallible {
+    let call = new_handle(client);
+    call().await
 }
 
 /// Checks that the number of applied writes matches the reported outcomes. Makes two calls in
@@ -333,7 +339,7 @@ enum Applied {
 
 /// Classifies a result. Panics on an error that no injected fault explains.
 fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
-    let Err(error) = &result else { return Applied::Yes };
+    let Err(error) = result else { return Applied::Yes };
     if env.has_lost_connection() {
         match error.downcast_ref::<Unconfirmed>() {
             Some(Unconfirmed::Unknown) => return Applied::Unknown,
@@ -341,8 +347,7 @@ fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
             None => {}
         }
     }
-    // `result` is an error here. The helper panics unless the injected fault explains it.
-    assert!(env.none_if_injected_error(result).is_none());
+    env.expect_injected_error(&*error);
     Applied::No
 }
 

@@ -87,7 +87,7 @@ fn an_outage_during_the_wait_for_a_late_copy_does_not_fail_a_confirmed_write() {
     // A call with a timeout of 12.5 s gives up the read at that time, and must succeed too.
     for (limit, whole_seconds) in [(Duration::MAX, 13), (Duration::from_millis(12_500), 12)] {
         run_with_short_session(async |env| {
-            lose_at_position(&env, 0, Lost::RequestUntilStallEnds);
+            lose_at_position(&env, 0, Lost::RequestHeldByStall);
             let write = env.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
             let outage = async {
                 env.sleep_ms(11_000).await;
@@ -218,7 +218,7 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         // The stalled server also holds back the next handshake, so the call times out before it
         // can resend.
         Case {
-            loss: Lost::RequestUntilStallEnds,
+            loss: Lost::RequestHeldByStall,
             expected: Error::TimedOut { sent: Sent::Perhaps },
             writes: 1,
             is_transient: true,

@@ -48,7 +48,7 @@ recipes! {
     // Recipes with one holder at a time. Two clients compete:
     // * `exclusive(acquire)`: both acquire in the same way.
     // * `with_rival(acquire, acquire_as_rival)`: each has its own way.
-    // * `with_one_item(put, take)`: both want a queue's only item.
+    // * `with_one_item(put, take)`: both want a queue's only item, and its claim is the guard.
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -101,21 +101,19 @@ recipes! {
     );
 
     // Recipes that observe a text which another client writes: `watching(write, observe)`.
-    //
-    // `view_from_snapshots!(cache, current => view { … })` runs `let view = cache.current()`, and
-    // then evaluates the fields. `also_ends` names a method that must return when the client ends.
-    // `view_from_events!` instead applies its match arms to each of the recipe's events.
+    // The observer must show each text. `also_ends` names a method that must return when the client
+    // ends.
     node_cache: watching_data("/a/b", |client| {
-        view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), current => view {
-            is_unreliable: view.is_stale,
-            text: view.data(),
+        view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), {
+            snapshot_method: current,
+            state: |view| ViewState::new(view.is_stale, view.data()),
         })
     });
     children_cache: watching_data("/a/b", |client| {
         let cache = ChildrenCache::new(client, "/a").unwrap();
-        view_from_snapshots!(cache, snapshot => view {
-            is_unreliable: view.is_stale(),
-            text: view.get("b").map(|node| &node.data),
+        view_from_snapshots!(cache, {
+            snapshot_method: snapshot,
+            state: |view| ViewState::new(view.is_stale(), view.get("b").map(|node| &node.data)),
             also_ends: synced,
         })
     });
@@ -124,55 +122,63 @@ recipes! {
         tree_view(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
     });
     cache_events: watching_data("/a/b", |client| view_from_events!(
-        ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
-        CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
-        CacheEvent::Removed { .. } => *text = None,
-        CacheEvent::Synced { .. } => *is_stale = false,
-        CacheEvent::Stale => *is_stale = true
+        ChildrenCache::new(client, "/a").unwrap(),
+        |event, text, is_stale| match event {
+            CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
+            CacheEvent::Removed { .. } => *text = None,
+            CacheEvent::Synced { .. } => *is_stale = false,
+            CacheEvent::Stale => *is_stale = true,
+            _ => {}
+        }
     ));
     shared_value: watching_data("/a/b", |client| {
-        view_from_snapshots!(SharedValue::new(client, "/a/b", Utf8).unwrap(), current => view {
-            is_unreliable: view.is_stale(),
-            text: view.value(),
+        view_from_snapshots!(SharedValue::new(client, "/a/b", Utf8).unwrap(), {
+            snapshot_method: current,
+            state: |view| ViewState::new(view.is_stale(), view.value()),
             also_ends: ready,
         })
     });
     shared_map: watching_data("/a/b", |client| {
-        view_from_snapshots!(SharedMap::new(client, "/a", Utf8).unwrap(), current => view {
-            is_unreliable: view.is_stale(),
-            text: view.get("b"),
+        view_from_snapshots!(SharedMap::new(client, "/a", Utf8).unwrap(), {
+            snapshot_method: current,
+            state: |view| ViewState::new(view.is_stale(), view.get("b")),
             also_ends: ready,
         })
     });
     members: watching_data("/a/b", |client| {
         let members = Group::new(client, "/a").unwrap().members().unwrap();
-        view_from_snapshots!(members, snapshot => view {
-            is_unreliable: view.is_stale(),
-            text: view.iter().next().map(|member| &member.payload),
+        view_from_snapshots!(members, {
+            snapshot_method: snapshot,
+            state: |view| ViewState::new(view.is_stale(), view.iter().next().map(|member| &member.payload)),
             also_ends: synced,
         })
     });
     group_events: watching_data("/a/b", |client| view_from_events!(
-        Group::new(client, "/a").unwrap().members().unwrap(), |text, is_stale|
-        GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => *text = Some(one.payload),
-        GroupEvent::Left(_) => *text = None,
-        GroupEvent::Synced => *is_stale = false,
-        GroupEvent::Stale => *is_stale = true
+        Group::new(client, "/a").unwrap().members().unwrap(),
+        |event, text, is_stale| match event {
+            GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => {
+                *text = Some(one.payload);
+            }
+            GroupEvent::Left(_) => *text = None,
+            GroupEvent::Synced => *is_stale = false,
+            GroupEvent::Stale => *is_stale = true,
+            _ => {}
+        }
     ));
     service_directory: watching(register, |client| {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
-        view_from_snapshots!(directory, snapshot => view {
-            is_unreliable: view.is_stale(),
-            text: view.iter().find_map(|one| one.address.as_ref()),
+        view_from_snapshots!(directory, {
+            snapshot_method: snapshot,
+            state: |view| ViewState::new(view.is_stale(), view.iter().find_map(|one| one.address.as_ref())),
             also_ends: synced,
         })
     });
     service_provider: watching(register, |client| {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
         let provider = directory.provider(Strategy::Random);
-        view_from_snapshots!(directory, snapshot => view {
-            is_unreliable: view.is_stale(),
-            text: provider.pick().and_then(|one| one.address.clone()),
+        view_from_snapshots!(directory, {
+            snapshot_method: snapshot,
+            state: |view| ViewState::new(view.is_stale(), provider.pick().and_then(|one| one.address.clone())),
         })
     });
     followed_release: watching(
@@ -183,9 +189,9 @@ recipes! {
         |client| {
             let release = ConfigReleases::new(client, "/a", RawSettings).unwrap().follow().unwrap();
             let is_unreliable = |view: &ReleaseView<_>| view.is_stale() || view.rejected().is_some();
-            view_from_snapshots!(release, current => view {
-                is_unreliable: is_unreliable(&view),
-                text: view.value().map(|all| &all["a"]),
+            view_from_snapshots!(release, {
+                snapshot_method: current,
+                state: |view| ViewState::new(is_unreliable(&view), view.value().map(|all| &all["a"])),
                 also_ends: ready,
             })
         },
@@ -193,7 +199,7 @@ recipes! {
     // The node is named like a candidate's. As the only one, it counts as the leader.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
 
-    // Recipes that keep a node alive.
+    // Recipes that keep a node alive. They must restore it after a deletion or an overwrite.
     kept_node: Recipe::KeptNode(|client| Box::new(kept_node_builder(client).keep()));
     sequential_kept_node: Recipe::KeptNode(|client| {
         Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).keep())
@@ -249,6 +255,7 @@ recipes! {
     );
 
     // Writes, each with a function that counts on the server how often it was applied.
+    // That count must match the outcomes that the calls have reported.
     // With `counted_exactly`, the caller must learn the outcome even after a lost connection.
     number: counted(|client| calls_that_add(client, Effect::AtMostOnce), number_at_a);
     exact_number: counted_exactly(|client| calls_that_add(client, Effect::ExactlyOnce), number_at_a);
@@ -338,9 +345,9 @@ async fn register(client: Client, address: &'static str) {
 }
 
 fn tree_view(cache: TreeCache) -> View {
-    view_from_snapshots!(cache, snapshot => view {
-        is_unreliable: view.is_stale(),
-        text: view.get("/a/b").map(|node| &node.data),
+    view_from_snapshots!(cache, {
+        snapshot_method: snapshot,
+        state: |view| ViewState::new(view.is_stale(), view.get("/a/b").map(|node| &node.data)),
         also_ends: synced,
     })
 }

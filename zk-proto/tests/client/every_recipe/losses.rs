@@ -3,7 +3,12 @@
 //! A [`Query`] is a method that reports whether a guard is still held, such as `status` or `lost`.
 //! For example, a lock holder calls `status` throughout an outage. That must report the loss before
 //! the session can expire. And the server must see the same requests as in a run without the calls.
-//! The exception is a lock's `lost`, which releases the guard's node.
+//!
+//! There are three kinds of query:
+//!
+//! * A `Getter` returns at once.
+//! * A `Wait` is a future that completes at the loss.
+//! * `Lost`, a lock's `lost`, also releases the guard's node. It is the only one with an effect.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! session timeout is 10 s.
@@ -76,7 +81,6 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
             let effects = case.run(Some(index));
             if query.releases_node && cause.node_survives() {
                 // The baseline has kept the node, so it is `lost` that must delete it.
-                // `keeps_holding` is false here, because no query of an election releases its node.
                 assert!(!effects.has_node);
             } else {
                 assert_eq!(effects, baseline);

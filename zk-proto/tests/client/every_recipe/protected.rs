@@ -13,13 +13,13 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
     client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
 }
 
-/// As [`TestEnv::none_if_injected_error`], but also accepts `Error::Lost` if the create's reply was
+/// As [`TestEnv::ok_unless_injected`], but also accepts `Error::Lost` if the create's reply was
 /// lost and the server then refused the search for the node. Throttling is the exception, because
 /// the client must retry such a search itself.
-fn none_if_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
+fn ok_unless_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
     match (result, &env.faults()[..]) {
         (Err(Error::Lost), [Fault::Disconnect(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
-        (result, _) => env.none_if_injected_error(result),
+        (result, _) => env.ok_unless_injected(result),
     }
 }
 
@@ -32,7 +32,7 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
         drop(env.retry_once(async || lock.acquire().await).await);
 
         // If an injected fault has failed the call, there is no node to keep.
-        let Some((path, stat)) = none_if_injected_or_unknown(&env, create_slot(&env.client).await) else { return };
+        let Some((path, stat)) = ok_unless_injected_or_unknown(&env, create_slot(&env.client).await) else { return };
         // Give any background cleanup ample time to delete the node by mistake. Then reconnect,
         // which triggers the check for leftover lock nodes.
         env.sleep_ms(60_000).await;
@@ -86,7 +86,7 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
             let mut call = create_slot(&env.client).into_future();
             let mut polls_left = polls;
             let node_unless_cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
-                Poll::Ready(result) => Poll::Ready(none_if_injected_or_unknown(&env, result)),
+                Poll::Ready(result) => Poll::Ready(ok_unless_injected_or_unknown(&env, result)),
                 Poll::Pending => {
                     polls_left -= 1;
                     if polls_left == 0 { Poll::Ready(None) } else { Poll::Pending }

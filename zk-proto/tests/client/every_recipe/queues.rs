@@ -10,7 +10,7 @@
 //! also loses requests and sessions.
 //!
 //! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
-//! If an injected refusal or expiry makes a call fail, `none_if_injected_error` returns `None`, and
+//! If an injected refusal or expiry makes a call fail, `ok_unless_injected` returns `None`, and
 //! `retry_once` retries the call. Both panic on any other error. `wait_for_retries` sleeps for 12 s
 //! of virtual time, so that background cleanup can finish.
 
@@ -54,7 +54,7 @@ async fn put_and_take_two(env: TestEnv, configure: fn(Queue) -> Queue) {
     assert_eq!(env.retry_once(async || ours.len().await).await, 2);
     assert_eq!(env.retry_once(async || ours.peek().await).await.unwrap().data(), "first");
     for data in ["first", "second"] {
-        let taken = match env.none_if_injected_error(ours.take().await) {
+        let taken = match env.ok_unless_injected(ours.take().await) {
             Some(taken) => taken,
             None => {
                 // An item that was taken despite the error is put back during this wait.
@@ -120,8 +120,7 @@ fn a_take_says_whether_it_has_the_item() {
             let queue = Queue::new(&env.client, "/a").unwrap();
             let queue = if is_exact { queue.exact() } else { queue };
 
-            let taken =
-                env.none_if_injected_error(queue.try_take().await).map(|taken| taken.expect("there is an item"));
+            let taken = env.ok_unless_injected(queue.try_take().await).map(|taken| taken.expect("there is an item"));
 
             env.wait_for_retries().await;
             match taken {
@@ -150,7 +149,7 @@ fn a_dropped_take_puts_its_item_back() {
         while !env.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
                 // The item was not deleted before this poll, so the take can only have failed.
-                assert!(env.none_if_injected_error(result).is_none(), "the item was still there");
+                assert!(env.ok_unless_injected(result).is_none(), "the item was still there");
                 break;
             }
             env.sleep_ms(1).await;
@@ -188,7 +187,7 @@ async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue
     env.put_exactly_one("/a/entries", async || ours.put(b"item").await).await;
 
     let delivery = env.retry_once(async || ours.take().await).await;
-    env.none_if_injected_error(delivery.requeue_at_tail().await);
+    env.ok_unless_injected(delivery.requeue_at_tail().await);
     // Whether or not the requeue has failed, the item must be neither lost nor duplicated.
     assert_eq!(theirs.len().await, Ok(1));
     let settled = env.retry_once(async || ours.take().await?.ack().await).await;
@@ -224,7 +223,7 @@ fn receipts_tell_a_worker_the_outcome_after_a_lost_reply() {
                 return;
             }
             let delivery = env.retry_once(async || ours.take().await).await;
-            let requeued = env.none_if_injected_error(delivery.requeue_at_tail().await);
+            let requeued = env.ok_unless_injected(delivery.requeue_at_tail().await);
             let acked = env.retry_once(async || ours.take().await?.ack().await).await;
             if env.can_determine_outcome() {
                 assert_eq!(requeued, Some(Settled::Done));
@@ -271,7 +270,7 @@ fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {
         let ours = new(&env.client);
         for _ in 0..3 {
             // Dropping the delivery returns the item, so each round gets the same one.
-            if let Some(delivery) = env.none_if_injected_error(ours.take().await) {
+            if let Some(delivery) = env.ok_unless_injected(ours.take().await) {
                 assert_eq!(delivery.item().data(), "1");
             }
             env.wait_for_retries().await;
@@ -349,7 +348,7 @@ fn an_item_is_removed_by_its_id() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = IdQueue::new(&env.client, "/a").unwrap();
         env.put_exactly_one("/a", async || ours.put("id", b"item").await).await;
-        if env.none_if_injected_error(ours.remove("id").await).is_none() {
+        if env.ok_unless_injected(ours.remove("id").await).is_none() {
             // An error must leave the item in the queue, so the retry still finds one to remove.
             env.wait_for_retries().await;
             assert_eq!(ours.remove("id").await, Ok(1));

@@ -86,15 +86,15 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // The client recognizes its orphans by a unique tag in their names. The name of `own` has
-        // the holder's tag. But no recipe has created `own`, so the client must not delete it.
-        let own = format!("/own{}", holder.node().replace('/', "_"));
-        env.client.create(&own, b"").ephemeral().await.unwrap();
+        // The client recognizes its orphans by a unique tag in their names. The lookalike has the
+        // holder's tag. But no recipe has created it, so the client must not delete it.
+        let lookalike = format!("/own{}", holder.node().replace('/', "_"));
+        env.client.create(&lookalike, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
         // The backup is current, so the holder loses its node only if its session expires.
         restore.apply(env, env.backup()).await;
         assert_eq!(holder.reports_held(), restore.keeps_sessions);
-        assert_eq!(env.data(&own).is_some(), restore.keeps_sessions);
+        assert_eq!(env.data(&lookalike).is_some(), restore.keeps_sessions);
         if holder.reports_held() {
             assert!(!rival.is_finished());
         }
@@ -228,13 +228,12 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         env.wait_for_retries().await;
         let second = keep(&env.client);
         let has_same_path = env.expect_kept_node(&*second).await == path;
+        // A sequential name repeats, as number 0, only because the server deleted the empty parent.
         let is_sequential = path.ends_with("0000000000");
+        let must_adopt_restored_node = has_same_path && !is_sequential && restore.keeps_sessions;
         restore.apply(env, backup).await;
         env.expect_kept_node(&*second).await;
-        // If the second keeper has the same path, it must adopt the restored node, not replace it.
-        // Sequential nodes are exempt: their name repeats (as number 0) only because the server
-        // deleted the empty parent.
-        if has_same_path && !is_sequential && restore.keeps_sessions {
+        if must_adopt_restored_node {
             assert_eq!(env.czxid(&path), created, "it was replaced");
         }
     });

@@ -9,16 +9,16 @@ use bytes::Bytes;
 /// Makes a `View` of a handle that has a `changed` method.
 ///
 /// ```text
-/// view_from_snapshots!(value, current => snapshot { // let snapshot = value.current();
-///     is_unreliable: snapshot.is_stale(),
-///     text: snapshot.value(),
+/// view_from_snapshots!(value, {
+///     snapshot_method: current,
+///     state: |snapshot| ViewState::new(snapshot.is_stale(), snapshot.value()),
 ///     also_ends: ready, // optional: `value.ready()` must also return when the client ends
 /// })
 /// ```
 macro_rules! view_from_snapshots {
-    ($handle:expr, $current:ident => $snapshot:ident {
-        is_unreliable: $is_unreliable:expr,
-        text: $text:expr,
+    ($handle:expr, {
+        snapshot_method: $current:ident,
+        state: |$snapshot:ident| $state:expr,
         $(also_ends: $other_wait:ident,)?
     }) => {{
         let handle = Rc::new($handle);
@@ -26,7 +26,7 @@ macro_rules! view_from_snapshots {
         View {
             state: Box::new(move || {
                 let $snapshot = handle.$current();
-                ViewState::new($is_unreliable, $text)
+                $state
             }),
             wait_for_end: Box::new(move || {
                 let handle = for_waiter.clone();
@@ -51,23 +51,19 @@ pub(super) struct EventReader<Events, Handle> {
     pub(super) _handle: Handle,
 }
 
-/// Makes a `View` from a handle's event stream. The match arms apply each event to `$text`, the
-/// observed text, and to `$is_stale`.
+/// Makes a `View` from a handle's event stream. The closure applies an event to the observed text
+/// and to the stale flag, which it gets as `&mut`.
 macro_rules! view_from_events {
-    ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
+    ($handle:expr, |$event:ident, $text:ident, $is_stale:ident| $apply:expr) => {{
         let handle = $handle;
         let reader = EventReader { events: handle.events(), text: None, is_stale: true, _handle: handle };
         let reader = Rc::new(Mutex::new(reader));
         let for_waiter = reader.clone();
-        let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
-            $($event => $effect,)*
-            _ => {}
-        };
+        let apply = |$event, $text: &mut Option<Bytes>, $is_stale: &mut bool| $apply;
         View {
             state: Box::new(move || {
-                // `wait_for_end` holds the lock until the stream ends, so tests must not read the
-                // state during that wait.
-                let EventReader { events, text, is_stale, .. } = &mut *reader.try_lock().expect("the stream has ended");
+                let mut reader = reader.try_lock().expect("no `wait_for_end` is running");
+                let EventReader { events, text, is_stale, .. } = &mut *reader;
                 // Apply events until the stream is pending (`None`) or has ended (`Some(None)`).
                 while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);

@@ -85,8 +85,8 @@ pub(crate) enum Lost {
     ReplyAndSession,
     /// A stalled server holds back the request and the client's next handshake, until
     /// [`end_stall`](JournaledServer::end_stall). The request is then applied late.
-    RequestUntilStallEnds,
-    /// As `RequestUntilStallEnds`, but the request is applied first, and only the handshake is
+    RequestHeldByStall,
+    /// As `RequestHeldByStall`, but the request is applied first, and only the handshake is
     /// held.
     ReplyOfStalledServer,
 }
@@ -228,13 +228,13 @@ impl JournaledServer {
         let is_ours = |session: &SessionInfo| session.connection == Some(id);
         let session = self.sessions().into_iter().find(is_ours).unwrap().id;
         let zxid_before = self.zxid();
-        let is_request_lost = matches!(loss, Lost::Request | Lost::RequestAndSession | Lost::RequestUntilStallEnds);
+        let is_request_lost = matches!(loss, Lost::Request | Lost::RequestAndSession | Lost::RequestHeldByStall);
         if !is_request_lost {
             self.handle_frame(id, framed(request), now);
         }
         match loss {
             Lost::Request | Lost::Reply => {}
-            Lost::RequestUntilStallEnds => self.stall.get_or_insert_default().write = framed(request),
+            Lost::RequestHeldByStall => self.stall.get_or_insert_default().write = framed(request),
             // Start a stall that holds back no write, because the write was applied above.
             Lost::ReplyOfStalledServer => self.stall.get_or_insert_default().write = BytesMut::new(),
             Lost::ReplyThenServerLags => self.fall_behind(session, zxid_before),

@@ -16,15 +16,20 @@
 //!   stalled server, so the leader accepts the write from there.
 //! * At 12 s, calls stop waiting for the write. That is the default `late_write_wait`.
 
+mod kept_nodes;
+
 use smol::future::FutureExt;
+use zk_proto::Zxid;
 
 use crate::prelude::*;
 
+const STALL_MS: u64 = 10_000;
+
 /// Runs `work`, whose first `op` request arrives 10 s late. Then allows a minute for cleanup.
 async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output = T>) -> T {
-    env.disconnect_at_next(op, Lost::RequestUntilStallEnds);
+    env.disconnect_at_next(op, Lost::RequestHeldByStall);
     let stall = async {
-        env.sleep_ms(10_000).await;
+        env.sleep_ms(STALL_MS).await;
         let now = env.now();
         env.server().end_stall(now);
     };
@@ -101,9 +106,9 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
     // * The name is unique, so a late delete cannot hit another holder's node. The release waits
     //   only for the reconnect.
     let cases = [
-        Case { reuses_names: true, loss: Lost::RequestUntilStallEnds, release_secs: 12 },
+        Case { reuses_names: true, loss: Lost::RequestHeldByStall, release_secs: 12 },
         Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
-        Case { reuses_names: false, loss: Lost::RequestUntilStallEnds, release_secs: 2 },
+        Case { reuses_names: false, loss: Lost::RequestHeldByStall, release_secs: 2 },
     ];
     for case in cases {
         println!("{case:?}");
@@ -185,23 +190,15 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                     guard.leave().await.unwrap();
                 }
             };
-            let stall_end = env.now() + SECOND * 10;
+            let stall_end = env.now() + Duration::from_millis(STALL_MS);
 
             let second_round_guard = with_late_write(&env, OpCode::Create2, async {
                 zip(enter_and_leave(&ours), enter_and_leave(&theirs)).await;
                 let first_round_end = env.zxid();
                 // Wait until the stalled create of our member node arrives.
                 env.other_client.sleep_until(stall_end).await.unwrap();
-                // Wait until the first round's member nodes are gone, or `theirs` would join that
-                // round. A node from the late create would be newer, and would not prolong this
-                // wait. `ready` is not a member: it marks the barrier as open.
-                let is_of_first_round = |name: &String| {
-                    let created = env.czxid(&format!("/b/{name}")).unwrap();
-                    name != "ready" && created <= first_round_end
-                };
-                while env.children("/b").iter().any(is_of_first_round) {
-                    env.sleep_ms(10).await;
-                }
+                // Otherwise `theirs` would join the first round.
+                wait_until_members_are_gone(&env, first_round_end).await;
                 theirs.enter_timeout(SECOND).await.unwrap()
             })
             .await;
@@ -243,29 +240,6 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
             .await;
 
             assert_eq!(env.data(term.path()).unwrap(), "ready");
-        });
-    }
-}
-
-/// A `KeptNode` creates its node in a background task, and maintains it until `remove` is called.
-/// After that, the client still deletes any node that a late create makes.
-#[test]
-fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
-    for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_with_short_session(async |env| {
-            env.other_client.create("/k", b"").await.unwrap();
-
-            with_late_write(&env, OpCode::Create2, async {
-                let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(mode).keep();
-                kept.established().await.unwrap();
-                kept.remove().await.unwrap();
-                // Reset the sequence counter, so that a late sequential create would get the name
-                // of the node that was just removed. The cleanup must not spare that name.
-                env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
-            })
-            .await;
-
-            assert_eq!(env.children("/k"), [""; 0], "{mode:?}");
         });
     }
 }
@@ -374,8 +348,24 @@ fn the_first_addition_to_a_number_is_applied_once() {
     });
 }
 
+/// Waits until the double barrier `/b` has no member node from `round_end` or before. A node from
+/// a late create would be newer, and would not prolong this wait.
+async fn wait_until_members_are_gone(env: &TestEnv, round_end: Zxid) {
+    let is_old_member = |name: &String| {
+        let created = env.czxid(&format!("/b/{name}")).unwrap();
+        // `ready` is not a member: it marks the barrier as open.
+        name != "ready" && created <= round_end
+    };
+    while env.children("/b").iter().any(is_old_member) {
+        env.sleep_ms(10).await;
+    }
+}
+
 /// A write that the server applied before it stalled cannot arrive late. A call that finds its
 /// write applied must return after the reconnect (2 s), and not after `late_write_wait` (12 s).
+///
+/// `Barrier::set` is not among these calls. Its node does not show which client created it, so it
+/// cannot find its write applied, and always waits after a stall.
 #[test]
 fn no_call_waits_for_a_write_that_is_already_applied() {
     run_with_short_session(async |env| {
@@ -385,8 +375,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         client.create("/d", b"").await.unwrap();
         let barrier = Barrier::new(client, "/b").unwrap();
         let double = DoubleBarrier::new(client, "/d", 1).unwrap();
-        // This only prepares `remove`. `set` itself always waits after a stall: its node does not
-        // show which client created it, so the call cannot tell that its own write was applied.
+        // This only prepares `remove`.
         barrier.set().await.unwrap();
         // Each call, with the operation whose reply it loses. A call starts only when the loop
         // awaits it.
@@ -411,27 +400,6 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
     });
 }
 
-/// `remove` leaves the node in place during the stall. So the successor can create its node only
-/// after the late delete has arrived.
-#[test]
-fn a_late_removal_of_a_kept_node_spares_its_successor() {
-    for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
-        run_with_short_session(async |env| {
-            let kept = KeptNode::new(&env.client, "/k").unwrap().mode(mode).keep();
-            kept.established().await.unwrap();
-            let successor = async {
-                while env.other_client.create("/k", b"next").await.is_err() {
-                    env.sleep_ms(500).await;
-                }
-            };
-
-            let (removed, ()) = with_late_write(&env, OpCode::Delete, zip(kept.remove(), successor)).await;
-
-            assert_eq!((removed, env.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
-        });
-    }
-}
-
 /// `set` resends its create, and then waits until the late one can no longer arrive. The barrier is
 /// already set during that wait, so the call succeeds even if the timeout cuts it short.
 #[test]
@@ -440,7 +408,7 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
         |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
         async |env| {
             let barrier = Barrier::new(&env.client, "/b").unwrap();
-            env.disconnect_at_next(OpCode::Create2, Lost::RequestUntilStallEnds);
+            env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
 
             let took = timed(&env, async { barrier.set().await.unwrap() }).await;
 
@@ -478,47 +446,4 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
             assert_eq!(env.czxid("/g/me"), Some(created));
         });
     }
-}
-
-/// A refused retry does not prove that the first create has failed. A client that assumed so would
-/// skip the cleanup, and the node of the late create would stay until the session ends.
-#[test]
-fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused() {
-    for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_with_short_session(async |env| {
-            with_late_write(&env, OpCode::Create2, async {
-                let kept = KeptNode::new(&env.client, "/n").unwrap().mode(mode).keep();
-                let_task_start(&env).await;
-                // This affects only the retries. The stalled server already holds the first create.
-                env.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
-                assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
-                kept.remove().await.unwrap();
-            })
-            .await;
-
-            // The late create has made a node after `remove`, and the client has deleted it.
-            assert_eq!(env.sent_count(OpCode::Delete), 1, "{mode:?}");
-            assert_eq!(env.ephemerals(), [""; 0], "{mode:?}");
-        });
-    }
-}
-
-/// The resent create fails on the other client's node. That node is deleted, and then the late
-/// create succeeds. Its node belongs to our session, so `OnForeign::Fail` no longer applies.
-#[test]
-fn a_kept_node_adopts_its_late_create_after_a_conflict() {
-    run_with_short_session(async |env| {
-        let kept = with_late_write(&env, OpCode::Create2, async {
-            let kept = KeptNode::new(&env.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
-            let_task_start(&env).await;
-            env.other_client.create("/n", b"").ephemeral().await.unwrap();
-            assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
-            env.other_client.delete("/n").await.unwrap();
-            kept
-        })
-        .await;
-
-        assert!(kept.presence().is_some());
-        assert_eq!(env.ephemerals(), ["/n"]);
-    });
 }

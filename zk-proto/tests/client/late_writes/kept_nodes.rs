@@ -1,0 +1,94 @@
+//! A `KeptNode` stays correct with *late writes*: a stalled server holds a request, the client
+//! reconnects and continues, and only then is the request applied.
+//!
+//! The [parent module](super) gives the timeline of a stall.
+
+use super::{let_task_start, with_late_write};
+use crate::prelude::*;
+
+/// A `KeptNode` creates its node in a background task, and maintains it until `remove` is called.
+/// After that, the client still deletes any node that a late create makes.
+#[test]
+fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
+    for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/k", b"").await.unwrap();
+
+            with_late_write(&env, OpCode::Create2, async {
+                let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(mode).keep();
+                kept.established().await.unwrap();
+                kept.remove().await.unwrap();
+                // Reset the sequence counter, so that a late sequential create would get the name
+                // of the node that was just removed. The cleanup must not spare that name.
+                env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
+            })
+            .await;
+
+            assert_eq!(env.children("/k"), [""; 0], "{mode:?}");
+        });
+    }
+}
+
+/// `remove` leaves the node in place during the stall. So the successor can create its node only
+/// after the late delete has arrived.
+#[test]
+fn a_late_removal_of_a_kept_node_spares_its_successor() {
+    for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
+        run_with_short_session(async |env| {
+            let kept = KeptNode::new(&env.client, "/k").unwrap().mode(mode).keep();
+            kept.established().await.unwrap();
+            let successor = async {
+                while env.other_client.create("/k", b"next").await.is_err() {
+                    env.sleep_ms(500).await;
+                }
+            };
+
+            let (removed, ()) = with_late_write(&env, OpCode::Delete, zip(kept.remove(), successor)).await;
+
+            assert_eq!((removed, env.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
+        });
+    }
+}
+
+/// A refused retry does not prove that the first create has failed. A client that assumed so would
+/// skip the cleanup, and the node of the late create would stay until the session ends.
+#[test]
+fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused() {
+    for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
+        run_with_short_session(async |env| {
+            with_late_write(&env, OpCode::Create2, async {
+                let kept = KeptNode::new(&env.client, "/n").unwrap().mode(mode).keep();
+                let_task_start(&env).await;
+                // This affects only the retries. The stalled server already holds the first create.
+                env.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
+                assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
+                kept.remove().await.unwrap();
+            })
+            .await;
+
+            // The late create has made a node after `remove`, and the client has deleted it.
+            assert_eq!(env.sent_count(OpCode::Delete), 1, "{mode:?}");
+            assert_eq!(env.ephemerals(), [""; 0], "{mode:?}");
+        });
+    }
+}
+
+/// The resent create fails on the other client's node. That node is deleted, and then the late
+/// create succeeds. Its node belongs to our session, so `OnForeign::Fail` no longer applies.
+#[test]
+fn a_kept_node_adopts_its_late_create_after_a_conflict() {
+    run_with_short_session(async |env| {
+        let kept = with_late_write(&env, OpCode::Create2, async {
+            let kept = KeptNode::new(&env.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
+            let_task_start(&env).await;
+            env.other_client.create("/n", b"").ephemeral().await.unwrap();
+            assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
+            env.other_client.delete("/n").await.unwrap();
+            kept
+        })
+        .await;
+
+        assert!(kept.presence().is_some());
+        assert_eq!(env.ephemerals(), ["/n"]);
+    });
+}
