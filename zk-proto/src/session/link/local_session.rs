@@ -68,7 +68,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns whether this disconnect means that step 3 has failed, so that B's answer stands.
-    pub(super) fn is_expiry_confirmed_by(&self, cause: &DisconnectReason) -> bool {
+    pub(super) fn has_expiry_check_failed(&self, cause: &DisconnectReason) -> bool {
         // `is_returning` is already set when step 2 disconnects from B, which must not count as a
         // failure of A. Only that disconnect has this cause: if A does not know the session either,
         // `handle_unknown_session` ends the session instead.

@@ -2,19 +2,14 @@
 //!
 //! A fixed time limit would not work: waiting 5 s for a dead server is harmless with a session
 //! timeout of 60 s, but loses a 4 s session. So the client divides a *budget*: the session's
-//! remaining time, minus a reserve. A *round* is one attempt to connect to each server.
+//! remaining time, minus a reserve. With a budget of 6 s and three servers:
 //!
-//! | rule | with three servers and a budget of 6 s |
-//! |---|---|
-//! | each server gets one part of the budget, and one is left for a retry | 1.5 s per attempt |
-//! | the *round interval*, from one round's start to the next, is half of the budget | 3 s |
-//! | the back-offs within a round share a quarter of that interval | 250 ms each |
+//! * An *attempt* to connect may take 6 s / 4 = 1.5 s: there is one part for each server, and one
+//!   for a retry. (Servers that did not answer their last attempt are *silent*, and share a part.)
+//! * A *round*, one attempt at each server, starts every 6 s / 2 = 3 s: the *round interval*.
 //!
-//! A server is *silent* if it did not answer its last attempt. All silent servers share one part.
-//!
-//! [`time_left`](super::time_left) recomputes these limits before each attempt and back-off, so
-//! they shrink with the budget. This file has their bounds. The times in parentheses are for the
-//! default session timeout of 10 s.
+//! [`time_left`](super::time_left) recomputes these times as the budget shrinks. This file has
+//! their bounds. The times in parentheses are for the default session timeout of 10 s.
 
 use core::time::Duration;
 
@@ -55,10 +50,10 @@ pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 /// The minimum time limit for an attempt at the only server, or at one that is not silent (500 ms).
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
-/// How far the client extends a short time limit on a slow network (1 s). Longer limits stay.
+/// The maximum to which a slow network raises an attempt's time limit (1 s).
 ///
-/// The client raises the limit to twice the time that the previous connection took to become ready.
-/// Without this cap, one slow handshake would use up the time for the other servers.
+/// An attempt gets at least twice the time that the previous connection took to become ready, but
+/// one slow handshake must not use up the time for the other servers.
 pub(super) const MAX_EXTENDED_ATTEMPT: Fraction = Fraction::one_over(10);
 
 /// The minimum round interval (500 ms). The client shortens back-offs to keep to the interval.
@@ -103,16 +98,16 @@ pub(super) const MAX_ROUND_INTERVAL_AFTER_TAKEOVER: Fraction = Fraction::one_ove
 /// The maximum time limit for an attempt at the only server after a takeover (2.5 s).
 pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::one_over(4);
 
-// After expiry: the session is gone, unless the whole ensemble was down.
-//
-// A restarted ensemble keeps its old sessions for one more timeout. To resume the session then, the
-// client has to complete a round within that time, even if every attempt times out.
+// After expiry: the session's time has run out. But if the whole ensemble was down, it keeps its
+// old sessions for a *grace period* of one timeout after its restart. To resume the session then,
+// the client has to complete a round within that period, even if every attempt times out.
 
-/// The time limit for the attempt at one favoured server in each round (5 s). The servers take
+/// The time limit for the attempt at one *favoured* server in each round (5 s). The servers take
 /// turns at being favoured, so that the client eventually reaches a slow one.
 ///
-/// Every fourth round is an exception, and can outlast the session: a silent favoured server then
-/// gets the full [`link_timeout`](super::timing::link_timeout) (10 s with up to four servers).
+/// A server that needs even longer must be reachable too. So in every fourth round, a silent
+/// favoured server gets 10 s instead (with up to four servers), at the risk of missing the grace
+/// period.
 pub(super) const FAVOURED_ATTEMPT: Fraction = Fraction::one_over(2);
 
 /// The total time for the attempts at all other servers in a round (2.5 s).
@@ -122,11 +117,11 @@ pub(super) const ALL_OTHER_ATTEMPTS: Fraction = Fraction::one_over(4);
 pub(super) const ALL_BACKOFFS_IN_ROUND: Fraction = Fraction::one_over(20);
 
 /// The round interval after expiry (5 s). If the attempts fail quickly, two rounds fit into the
-/// time for which a restarted ensemble keeps the session.
+/// grace period.
 pub(super) const ROUND_INTERVAL_AFTER_EXPIRY: Fraction = Fraction::one_over(2);
 
 /// The longest back-off after a round that has overrun its interval (625 ms). Each client waits for
 /// a random part of it, so that clients do not all reconnect at the same moment.
 ///
-/// With it, a round's attempts (5 s + 2.5 s) and back-offs (500 ms + 625 ms) take 8.625 s of 10 s.
+/// A round's attempts (5 s + 2.5 s) and back-offs (500 ms + 625 ms) fit into the grace period.
 pub(super) const BACKOFF_AFTER_SLOW_ROUND: Fraction = Fraction::one_over(16);

@@ -18,8 +18,12 @@ pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
 /// How many `sync`s a client with guards sends per session timeout.
 ///
-/// The margin must cover two `sync` intervals. A follower may be cut off up to one interval after
-/// the last answered `sync`. It may then keep answering for one more, until a `sync` blocks it.
+/// The margin must cover two `sync` intervals. With a timeout of 12 s and a margin of 3 s:
+///
+/// * 0 s: the leader last learns that the client is alive.
+/// * 1.5 s: the follower answers a `sync`, and is cut off before its next report to the leader.
+/// * 3 s: it has kept answering reads, but cannot answer this `sync`. The client stops getting
+///   replies, and overestimates the session's life by at most 3 s.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {
@@ -38,9 +42,10 @@ impl Liveness {
             return None;
         }
         let contact = self.contact()?;
+        // `confirmed_by` says which replies prove that the session is alive.
         let is_needed = match contact.confirmed_by {
             ConfirmedBy::AnyReply => self.has_guards,
-            // The last `sync` was throttled.
+            // The server has throttled a `sync`. Reads and pings prove nothing until one succeeds.
             ConfirmedBy::SyncOrWrite => true,
             // On ClickHouse Keeper, pings already reach the leader.
             ConfirmedBy::PingOrWrite => false,

@@ -58,7 +58,8 @@ enum State {
     /// The session has not connected yet, or has ended.
     Unconnected,
     /// Not every reply confirms the session ([`ConfirmedBy`]): only the leader expires sessions,
-    /// and a server may answer without reaching it.
+    /// and a server may answer without reaching it. After it has throttled a `sync`, only a `sync`
+    /// or write counts (`SyncOrWrite`). If it is read-only, usually nothing does (`NoReply`).
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -98,7 +99,8 @@ impl Liveness {
             #[cfg(feature = "test-hooks")]
             skips_syncs: false,
         };
-        let timeout = config.credentials.as_ref().map_or(config.session_timeout, |credentials| credentials.timeout);
+        let resume_ticket = config.credentials.as_ref();
+        let timeout = resume_ticket.map_or(config.session_timeout, |ticket| ticket.timeout);
         liveness.set_timeout(config, timeout);
         liveness
     }

@@ -9,12 +9,7 @@
 //! An idle client pings every 3 s. But only the leader expires sessions, and a follower that is cut
 //! off from it keeps answering pings and reads. So a holder also sends a *periodic `sync`*. Such a
 //! follower cannot answer that, nor any later request, because replies keep their order.
-//!
-//! The margin covers two `sync` intervals of 1.5 s:
-//!
-//! * 0 s: the last `sync` that is known to have reached the leader.
-//! * Up to 1.5 s: the follower is cut off, but keeps answering.
-//! * Up to 3 s: it receives a `sync` that it cannot answer, and so confirms nothing more.
+//! A `sync` is due every 1.5 s, half of the margin (see `SYNCS_PER_TIMEOUT`).
 
 use super::*;
 
@@ -110,7 +105,7 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
         Case { has_guards: false, margin: None, round_trip: 0, leave_at: 8_000 },
         Case { has_guards: false, margin: None, round_trip: 300, leave_at: 300 + 8_000 },
         // A holder must have reconnected at 9 s. For that, it reserves a sixth of the timeout
-        // (2 s), plus twice the duration of its last connect (2 * 300 ms).
+        // (2 s), plus twice the duration of its last connect (two round trips, or 600 ms).
         Case { has_guards: true, margin: None, round_trip: 0, leave_at: 9_000 - 2_000 },
         Case { has_guards: true, margin: None, round_trip: 300, leave_at: 9_000 - 2_000 - 2 * 600 },
         // With a slow connect or a large margin, that rule would give the server no time to answer

@@ -25,10 +25,10 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     if end == Some(End::Rejected) {
         return Verdict::certain(LossCause::Restored);
     }
-    let unknown_to = SessionUnknownTo::new(facts, lost);
+    let expiry_reports = ExpiryReports::new(facts, lost);
     // The client can also declare the session expired by itself (`Config::give_up_after`). Count
     // only an expiry that a server has reported.
-    let is_expired = end == Some(End::Expired) && (unknown_to.last_server || unknown_to.other_server);
+    let is_expired = end == Some(End::Expired) && !expiry_reports.is_empty();
     let has_reconnected = end.is_none() && lost.is_outage_over;
 
     // A server that is behind the session suggests a restored ensemble. But a reconnect or a
@@ -42,7 +42,10 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     let silence = Silence::new(facts, lost, until);
     let has_expired_early = is_expired && silence.total + silence.asleep < silence.min_time_to_expire();
     if has_expired_early {
-        return Verdict::likely(cause_of_early_expiry(&unknown_to, lost));
+        // The session cannot have timed out. If its own server no longer knows it, it was ended
+        // there. Other servers may never have known it (`localSessionsEnabled`).
+        let was_ended = expiry_reports.include_own_server(lost);
+        return Verdict::likely(if was_ended { LossCause::EndedByServer } else { LossCause::LocalSession });
     }
     silence
         .blame_suspended_machine(is_expired)
@@ -50,18 +53,35 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
         .unwrap_or_else(|| Outage::new(facts, lost, end, until).diagnose(facts, until))
 }
 
-/// Explains why servers did not know the session although its timeout had not passed.
-fn cause_of_early_expiry(unknown_to: &SessionUnknownTo, lost: &LostLink) -> LossCause {
-    // If the session's own server no longer knows it, the session was ended there. But several
-    // servers can share a host name. After a deliberate move (`Left`), the refusal may come from
-    // another of them. A refusal under a different name removes that doubt, because the client then
-    // returns to the exact address that it has left.
-    let is_same_server = lost.reason != DisconnectReason::Left || unknown_to.other_server;
-    if unknown_to.last_server && is_same_server {
-        return LossCause::EndedByServer;
+/// Which servers have answered a dial with "session expired". They are told apart by name and port.
+struct ExpiryReports {
+    /// Under the name that the lost connection used.
+    from_same_name: bool,
+    from_other_name: bool,
+}
+
+impl ExpiryReports {
+    fn new(facts: &[Fact], lost: &LostLink) -> Self {
+        let reports = || FailedDials::since(facts, lost).filter(|dials| dials.obstacle == Obstacle::UnknownSession);
+        Self {
+            from_same_name: reports().any(|report| report.server.same_place(&lost.server)),
+            from_other_name: reports().any(|report| !report.server.same_place(&lost.server)),
+        }
     }
-    // With `localSessionsEnabled`, only the server that created a session may know it.
-    LossCause::LocalSession
+
+    fn is_empty(&self) -> bool {
+        !self.from_same_name && !self.from_other_name
+    }
+
+    /// Returns whether the server of the lost connection is among them.
+    ///
+    /// A name can stand for several servers. If the client leaves `zk-a` on purpose and dials
+    /// `zk-a` again, it may reach another one. But if `zk-b` reports the expiry first, the client
+    /// checks that at the exact address that it has left.
+    fn include_own_server(&self, lost: &LostLink) -> bool {
+        let may_be_other_address = lost.reason == DisconnectReason::Left && !self.from_other_name;
+        self.from_same_name && !may_be_other_address
+    }
 }
 
 /// The time since a server last heard from the client, and what it was spent on.
@@ -128,22 +148,4 @@ impl Silence {
 #[cfg(feature = "recipes")]
 pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, timeout: Duration) -> bool {
     Silence { total: silence, late, asleep: Duration::ZERO, timeout }.blame_stalled_program().is_some()
-}
-
-/// Which servers have said that they do not know the session.
-struct SessionUnknownTo {
-    /// The server of the lost connection, or one with the same name and port.
-    last_server: bool,
-    other_server: bool,
-}
-
-impl SessionUnknownTo {
-    fn new(facts: &[Fact], lost: &LostLink) -> Self {
-        let refusals =
-            || FailedDials::since(facts, lost).filter(|failure| failure.obstacle == Obstacle::UnknownSession);
-        Self {
-            last_server: refusals().any(|refusal| refusal.server.same_place(&lost.server)),
-            other_server: refusals().any(|refusal| !refusal.server.same_place(&lost.server)),
-        }
-    }
 }

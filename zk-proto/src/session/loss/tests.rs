@@ -38,7 +38,8 @@ fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     }
 }
 
-/// Dials that have each failed after a millisecond.
+/// Dials that have each failed after a millisecond, without an error text. The `stage` alone then
+/// decides whether they count as failed lookups, refusals or closed handshakes.
 fn quick_failures(server: &str, stage: Stage, times: u32) -> FactKind {
     let server = Server::new(server, 1);
     let reason = Hangup;
@@ -69,7 +70,8 @@ fn no_leader(at: Instant) -> Fact {
 
 /// Diagnoses the outage from `lost.at` to `until`: the time of the reconnect, if there was one.
 fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
-    diagnosis::diagnose(facts, lost, None, until)
+    let session_end = None;
+    diagnosis::diagnose(facts, lost, session_end, until)
 }
 
 #[test]
@@ -147,35 +149,35 @@ fn a_server_that_refuses_twice_counts_once() {
 fn a_short_stall_does_not_explain_a_long_outage() {
     let late = Fact { at: at(12), kind: FactKind::DriverLate(SECOND * 2) };
     let facts = [refused("a"), refused("b"), refused("c"), late];
-    let cause = |until| diagnose_until(&facts, &lost(Hangup, at(11)), at(until)).cause;
+    let cause_at = |until| diagnose_until(&facts, &lost(Hangup, at(11)), at(until)).cause;
 
     // The program did not run the event loop for 2 s. That explains most of the 3 s without contact
     // in the first case, but little of the 20 s in the second.
-    assert_eq!(cause(13), LossCause::ProgramStalled { late: SECOND * 2 });
-    assert_eq!(cause(30), LossCause::ServersDown);
+    assert_eq!(cause_at(13), LossCause::ProgramStalled { late: SECOND * 2 });
+    assert_eq!(cause_at(30), LossCause::ServersDown);
 }
 
 #[test]
 fn a_server_that_closes_connections_proves_nothing_about_the_others() {
     let facts = [closed_handshakes(5, at(12))];
-    let cause = |server_count| {
+    let cause_with_servers = |server_count| {
         let lost = LostLink { server: Server::new("b", 1), server_count, ..lost(Hangup, at(11)) };
         diagnose_until(&facts, &lost, at(12)).cause.name()
     };
 
     // Only the lost server has failed. That describes the ensemble only if it has no other server.
-    assert_eq!([cause(3), cause(1)], ["server-closed", "handshakes-closed"]);
+    assert_eq!([3, 1].map(cause_with_servers), ["server-closed", "handshakes-closed"]);
 }
 
 #[test]
 fn an_election_is_too_long_from_three_quarters_of_the_timeout() {
     let lost = lost(Hangup, at(11));
-    let cause =
+    let cause_at =
         |until| diagnose_until(&[no_leader(at(14)), closed_handshakes(9, at(until))], &lost, at(until)).cause.name();
 
     // By default, locks are lost after three quarters of the timeout, here 4.5 s. An election is
     // "too long" if it outlasts them. The outage begins at 11 s, so it lasts 4 s or 5 s.
-    assert_eq!([cause(15), cause(16)], ["no-quorum", "election-too-long"]);
+    assert_eq!([15, 16].map(cause_at), ["no-quorum", "election-too-long"]);
 }
 
 #[test]
@@ -253,7 +255,7 @@ fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections(
 #[test]
 fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
     let lost = lost(Hangup, at(11));
-    let cause = |last_closed| {
+    let cause_if_closed_until = |last_closed| {
         let kind = FactKind::Probed { server: Server::new("b", 1), status: ServerStatus::Serving };
         diagnose_until(&[Fact { at: at(13), kind }, closed_handshakes(5, at(last_closed))], &lost, at(14)).cause.name()
     };
@@ -261,5 +263,5 @@ fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
     // "b" says at 13 s that it serves. If its closes end by then, it was probably without a leader
     // until that moment ("no-quorum"). A close at 14 s must have another reason, so the client
     // reports only the symptom.
-    assert_eq!([cause(13), cause(14)], ["no-quorum", "handshakes-closed"]);
+    assert_eq!([13, 14].map(cause_if_closed_until), ["no-quorum", "handshakes-closed"]);
 }

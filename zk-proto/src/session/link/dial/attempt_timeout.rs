@@ -3,15 +3,20 @@
 //! A server that did not answer its last attempt is *silent*. It may be dead or only slow. Waiting
 //! long for a dead one lets the session expire, but short attempts never reach a slow one.
 //!
-//! So the *ordinary* limit for a silent server varies by *round*, which is one attempt at each
-//! server. Four rounds form a *cycle*. With three servers and a session timeout of 10 s:
+//! So its *ordinary* limit varies by *round*, which is one attempt at each server. With three
+//! servers and a session timeout of 10 s, the limit repeats in a *cycle* of four rounds:
 //!
 //! | round in the cycle | 0 (`BASE_ROUND`) | 1 (`DOUBLE_ROUND`) | 2 | 3 (`LONGEST_ROUND`) |
 //! |---|---|---|---|---|
 //! | ordinary limit | 2.5 s | 5 s | 2.5 s | 10 s |
 //!
-//! A client with a session to resume usually allows less, so that it can try every server in the
-//! session's [`TimeLeft`].
+//! A client with a session to resume has to try every server in time, so it usually allows less:
+//!
+//! * Before the session's expiry, each attempt gets a share of the [`TimeLeft`].
+//! * After it, the session survives only if the ensemble was down: a restarted ensemble keeps it
+//!   for one more timeout. For a round to fit into that time, only one *favoured* server gets the
+//!   limit above, and the others 1.25 s. The first server is favoured in rounds 0 to 3, the second
+//!   in rounds 4 to 7, the third in rounds 8 to 11, and then the first again.
 
 use core::time::Duration;
 
@@ -63,31 +68,27 @@ impl<T, W: Clone> Session<T, W> {
         share_of_time_left.min(self.ordinary_attempt_timeout(round))
     }
 
-    /// Returns the limit once the session's time has run out.
-    ///
-    /// A restarted ensemble keeps the session for one more timeout, so a whole round should fit
-    /// into that time. That leaves room for a long attempt at only one server, the *favoured* one.
     fn attempt_timeout_after_expiry(&self, negotiated_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let round = self.current_round();
         let is_favoured = self.is_server_favoured();
         if is_favoured && self.rotation.is_current_silent() && round % ROUNDS_PER_CYCLE == LONGEST_ROUND {
-            // Allow a new client's ordinary limit. This reaches a very slow server, at the risk of
-            // being too late to resume the session.
-            return timing::link_timeout(&self.config, self.config.session_timeout, servers, round);
+            // Wait as long as a new client would, which has not negotiated a timeout yet. This
+            // reaches a very slow server, at the risk of being too late to resume the session.
+            let requested_timeout = self.config.session_timeout;
+            return timing::link_timeout(&self.config, requested_timeout, servers, round);
         }
         let share_of_round = after_expiry::attempt_timeout(negotiated_timeout, servers, is_favoured);
         share_of_round.min(self.ordinary_attempt_timeout(round))
     }
 
-    /// The servers take turns. A turn is a whole cycle, so that it includes the longer limits. If
-    /// only one server is silent, it is always favoured.
     fn is_server_favoured(&self) -> bool {
         let servers = self.rotation.len().max(1);
         let position_in_round = self.earlier_dials() % servers;
-        let cycle = self.current_round() / ROUNDS_PER_CYCLE;
+        let favoured_position = (self.current_round() / ROUNDS_PER_CYCLE) % servers;
+        // If only one server is silent, no other needs the time.
         let is_only_silent_server = self.rotation.is_current_silent() && self.rotation.silent_count() == 1;
-        position_in_round == cycle % servers || is_only_silent_server
+        position_in_round == favoured_position || is_only_silent_server
     }
 
     /// Makes the next attempt a long one if the session's time ran out in the round that has just
@@ -96,21 +97,25 @@ impl<T, W: Clone> Session<T, W> {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
         if ran_out_in_this_round && self.rotation.silent_count() == self.rotation.len() {
-            self.skip_to_long_attempt();
+            self.skip_to_round(self.later_round_with_long_first_attempt());
         }
     }
 
-    /// Skips ahead to a round that begins with a long attempt, by counting dials that were not
-    /// made. The back-off grows with that count too.
-    fn skip_to_long_attempt(&mut self) {
+    /// With three servers, the first is favoured again from round 12 on, and has its double limit
+    /// in round 13. So after round 1, for example, this returns 13.
+    fn later_round_with_long_first_attempt(&self) -> usize {
         let servers = self.rotation.len();
         let next_round = self.dials_since_stable as usize / servers;
-        // The next dial is the first of its round, and can be long only if its server is favoured.
-        // With three servers, that server's turns begin in rounds 0, 12, 24, and so on.
-        let start_of_turn = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+        let first_server_favoured_from = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         // The longest limit would hold up the other servers, if there are any.
         let round_in_cycle = if servers == 1 { LONGEST_ROUND } else { DOUBLE_ROUND };
-        let dials = (start_of_turn + round_in_cycle).saturating_mul(servers);
+        first_server_favoured_from + round_in_cycle
+    }
+
+    /// Makes the next dial the first of `round`. Rounds are derived from the number of dials, so
+    /// this counts the skipped dials as made. The back-off grows with that number too.
+    fn skip_to_round(&mut self, round: usize) {
+        let dials = round.saturating_mul(self.rotation.len());
         self.dials_since_stable = u32::try_from(dials).unwrap_or(self.dials_since_stable);
     }
 

@@ -32,7 +32,7 @@ impl<T, W: Clone> Session<T, W> {
 
         // These steps read the link's phase, which `go_offline` replaces.
         let is_handshake_closed = self.is_handshake_closed_by_peer(&cause);
-        let is_expiry_confirmed = self.is_expiry_confirmed_by(&cause);
+        let has_expiry_check_failed = self.has_expiry_check_failed(&cause);
         self.record_disconnect(&cause);
         let backoff = self.backoff_after(&cause);
 
@@ -44,8 +44,8 @@ impl<T, W: Clone> Session<T, W> {
         if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
         }
-        // One server has reported an expiry, and the only one that could refute it has failed.
-        if is_expiry_confirmed {
+        // This dial was to double-check a reported expiry (see `local_session`). The report stands.
+        if has_expiry_check_failed {
             return self.end(End::Expired);
         }
         self.update_closed_handshakes(server, is_handshake_closed);
@@ -83,10 +83,10 @@ impl<T, W: Clone> Session<T, W> {
     fn record_silence(&mut self, cause: &DisconnectReason) {
         let is_silent = *cause == DisconnectReason::Silence;
         self.stalled_at = if is_silent { self.phase.stage() } else { None };
-        // An attempt that ends before its deadline only moves on to the next address of the same
-        // name. That does not mark the server as silent.
-        let only_skips_address = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
-        self.rotation.note_silence(is_silent && !only_skips_address);
+        // If a name has several addresses, each has a timeout of its own, before the attempt's
+        // deadline. One silent address does not mark the server as silent.
+        let is_address_timeout = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
+        self.rotation.note_silence(is_silent && !is_address_timeout);
     }
 
     /// Records how the link ends, for [`last_loss`](Self::last_loss).
@@ -182,7 +182,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// A server closes the handshake if it has no quorum, or an older zxid than the session. If
-    /// that keeps happening, the client asks why on an extra connection, a *probe*.
+    /// that keeps happening, the client asks the server why, on an extra connection.
     fn update_closed_handshakes(&mut self, server: Server, is_handshake_closed: bool) {
         if is_handshake_closed {
             self.record_closed_handshake(server);
@@ -195,7 +195,7 @@ impl<T, W: Clone> Session<T, W> {
         if backoff.is_zero() {
             self.dial();
         } else {
-            // Use the back-off to diagnose the outage: ask a server whether it has a leader.
+            // The timer dials after the back-off. Meanwhile, ask a server whether it has a leader.
             self.probe_server_status();
         }
     }

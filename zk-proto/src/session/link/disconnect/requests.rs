@@ -46,6 +46,7 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// * The program may pipeline creates of `/a` and `/a/b`. If the first fails, the second must
     ///   fail too. So must a later write of a recipe, such as a queue's `put` that announces `/a`.
+    /// * Its queued writes fail even if only a recipe's write was lost: it may rely on that too.
     /// * Recipes' writes before that id can still be sent: a recipe awaits a write before it relies
     ///   on it.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
@@ -78,8 +79,8 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
 /// that the server has refused as unknown; a suspected lack of support is not enough.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, has_link_replied: bool) -> bool {
-    // A request without a caller was either abandoned, or made by the session for this link. A
-    // prioritized one has no id of its own, and so no place in the queue, which is sorted by id.
+    // A request without a caller was either abandoned, or made by the session for this link. One
+    // that has overtaken the queue, such as a lock holder's check, has no place to return to.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !can_requeue {
         return false;

@@ -89,7 +89,7 @@ pub(in crate::session) struct Accepted {
 
 impl Accepted {
     /// Returns which replies on this link confirm that the session is alive.
-    pub(super) fn session_confirmed_by(&self, identity: &Identity) -> ConfirmedBy {
+    pub(super) fn confirmation_rule(&self, identity: &Identity) -> ConfirmedBy {
         match self {
             // The quorum knows the session, and could expire it without this server noticing.
             Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::NoReply,

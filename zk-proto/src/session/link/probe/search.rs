@@ -82,8 +82,8 @@ impl<T, W: Clone> Session<T, W> {
         if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
-        // This link does not keep the session alive, so pass the last confirmation as the start of
-        // the outage too. If there was none, assume the earliest time, the clock's origin.
+        // For the leader, the outage began with the last request that is known to have reached it.
+        // If there was none, assume the earliest time, the clock's origin.
         let last_confirmed = self.liveness.confirmed();
         let outage_start = last_confirmed.unwrap_or_default();
         match TimeLeft::new(identity.timeout, last_confirmed, outage_start, self.now) {

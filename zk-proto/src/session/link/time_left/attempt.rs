@@ -5,9 +5,6 @@
 //! If two of the three are silent, they get 1 s each, the third gets 2 s, and 2 s remain.
 //!
 //! *Guards*, such as held locks, expire before the session does, and can shorten attempts further.
-//!
-//! The imported bounds are between 1/40 and 1/4 of the session timeout. The minimums take over as
-//! the time runs out.
 
 use core::time::Duration;
 
@@ -57,11 +54,12 @@ impl TimeLeft {
     }
 
     /// The only server gets one long attempt, in case it is slow. That attempt leaves time for
-    /// three short retries. This margin also covers a difference between the clocks of client and
-    /// server.
+    /// three short retries. They also cover a difference between the clocks of client and server,
+    /// so this starts from `left`, and not from `budget()`, which subtracts a reserve for that.
     fn share_of_only_server(&self, needed_to_connect: Duration) -> Duration {
         let retry = MIN_ATTEMPT.of(self.timeout).max(needed_to_connect);
         let share = self.left.saturating_sub(retry * 3).max(retry);
+        // A session that was taken over from another process may have far less time left.
         self.cap_if_taken_over(share, MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER)
     }
 

@@ -117,7 +117,7 @@ fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
         // An attempt at the only server gets at least 800 ms (`MIN_ATTEMPT`), even if it is silent.
-        // So three retries need 2,400 ms. They replace the reserve: 12,000 - 2,400 = 9,600.
+        // So three retries need 2,400 ms. No reserve is subtracted: 12,000 left - 2,400 = 9,600.
         assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
     }
 }
@@ -189,8 +189,8 @@ fn guards_shorten_only_attempts_at_silent_servers() {
         |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, FAST_CONNECT);
 
     assert_eq!(attempt(next), session.attempt_timeout(next, FAST_CONNECT));
-    // Each of the three servers would get 333 ms of the guards' 1 s. But the client allows 1/40 of
-    // the timeout, or 400 ms, for connecting (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`).
+    // The guards' 1 s is simply split among the three servers, without a reserve or a retry. That
+    // gives 333 ms, but the minimum is 400 ms (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`).
     assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
 }
 

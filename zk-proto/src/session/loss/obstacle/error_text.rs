@@ -7,7 +7,7 @@
 //! Each message yields an `Obstacle`, such as `Refused`. That is *proven* unless the failure could
 //! also have another cause.
 
-use super::{Classified, Culprit, Obstacle, closed_by_peer, proven};
+use super::{Classified, ErrorSource, Obstacle, closed_by_peer, proven};
 use crate::Stage;
 
 const REFUSED: &[&str] = &["connection refused", "actively refused", "os error 10061)"];
@@ -48,8 +48,8 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
         if has(&["has closed the connection"]) {
             return closed_by_peer(stage);
         }
-        let culprit = if has(&["answer is http"]) { Culprit::Protocol } else { Culprit::Tls };
-        return proven(Obstacle::Error(culprit));
+        let source = if has(&["answer is http"]) { ErrorSource::Protocol } else { ErrorSource::Tls };
+        return proven(Obstacle::Error(source));
     }
     // A custom connector may dial through a proxy. "Permission denied" or "connection refused" may
     // then come from the proxy, and proves nothing about this machine or the server.
@@ -57,16 +57,16 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     // The text can have one error per address. A refusal outweighs a local error, which may only
     // mean that this machine cannot use the name's IPv6 addresses.
     if has(LOCAL) && !has(REFUSED) {
-        return Classified { obstacle: Obstacle::Error(Culprit::LocalMachine), is_proven: !may_be_about_proxy };
+        return Classified { obstacle: Obstacle::Error(ErrorSource::LocalMachine), is_proven: !may_be_about_proxy };
     }
     if has(NO_NAME) {
         // After a failed lookup, the driver dials the addresses from an earlier one. A later
         // `stage` means that those have failed too, so the lookup is not the only obstacle.
         let is_proven = matches!(stage, None | Some(Stage::Lookup));
-        return Classified { obstacle: Obstacle::Error(Culprit::Lookup), is_proven };
+        return Classified { obstacle: Obstacle::Error(ErrorSource::Lookup), is_proven };
     }
     if may_be_about_proxy {
-        return proven(Obstacle::Error(Culprit::Other));
+        return proven(Obstacle::Error(ErrorSource::Other));
     }
     if has(REFUSED) {
         return proven(Obstacle::Refused);
@@ -78,5 +78,5 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
         return closed_by_peer(stage);
     }
     // The report quotes an unknown error as it is, which involves no guess.
-    proven(Obstacle::Error(Culprit::Other))
+    proven(Obstacle::Error(ErrorSource::Other))
 }

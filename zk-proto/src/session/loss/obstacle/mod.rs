@@ -36,7 +36,7 @@ pub(super) enum Obstacle {
     /// This stage timed out. It is the name lookup, or a stage after the TCP connect.
     Slow(Stage),
     /// The error itself says what failed.
-    Error(Culprit),
+    Error(ErrorSource),
     /// The client closed the connection.
     Left,
 }
@@ -57,7 +57,7 @@ fn guessed(obstacle: Obstacle) -> Classified {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Culprit {
+pub(super) enum ErrorSource {
     LocalMachine,
     Lookup,
     Tls,
@@ -65,7 +65,7 @@ pub(super) enum Culprit {
     Other,
 }
 
-impl Culprit {
+impl ErrorSource {
     pub(super) fn cause(self, server: &Server) -> LossCause {
         let server = server.clone();
         match self {
@@ -96,13 +96,13 @@ pub(super) fn of_failed_dial(
         }
         DisconnectReason::TurnedAway(TurnedAway::UnknownSession) => proven(Obstacle::UnknownSession),
         // The server speaks the protocol, but has refused a ping or the watches.
-        DisconnectReason::Violation(Violation::Refused { .. }) => proven(Obstacle::Error(Culprit::Other)),
+        DisconnectReason::Violation(Violation::Refused { .. }) => proven(Obstacle::Error(ErrorSource::Other)),
         DisconnectReason::TurnedAway(TurnedAway::ProtocolVersion(_)) | DisconnectReason::Violation(_) => {
-            proven(Obstacle::Error(Culprit::Protocol))
+            proven(Obstacle::Error(ErrorSource::Protocol))
         }
         DisconnectReason::TurnedAway(TurnedAway::Error(_) | TurnedAway::NoSession)
         | DisconnectReason::AuthFailed(_)
-        | DisconnectReason::Sasl(_) => proven(Obstacle::Error(Culprit::Other)),
+        | DisconnectReason::Sasl(_) => proven(Obstacle::Error(ErrorSource::Other)),
         // The client's own SASL mechanism did not produce its token in time.
         DisconnectReason::Deferred => proven(Obstacle::Slow(Stage::Sasl)),
         DisconnectReason::Left => proven(Obstacle::Left),
@@ -128,7 +128,7 @@ fn of_timeout(server: &Server, stage: Option<Stage>) -> Classified {
 /// Only a guess: without a text, the client cannot tell whether the peer closed the connection.
 fn of_error_without_text(stage: Option<Stage>, took: Duration) -> Obstacle {
     match stage {
-        Some(Stage::Lookup) => Obstacle::Error(Culprit::Lookup),
+        Some(Stage::Lookup) => Obstacle::Error(ErrorSource::Lookup),
         None | Some(Stage::Connect { .. }) if took < MAX_REFUSAL_TIME => Obstacle::Refused,
         None | Some(Stage::Connect { .. }) => Obstacle::Unreachable,
         Some(_) => closed_by_peer(stage).obstacle,
@@ -138,9 +138,9 @@ fn of_error_without_text(stage: Option<Stage>, took: Duration) -> Obstacle {
 fn closed_by_peer(stage: Option<Stage>) -> Classified {
     match stage {
         // The peer may have closed for a reason other than TLS.
-        Some(Stage::Tls) => guessed(Obstacle::Error(Culprit::Tls)),
+        Some(Stage::Tls) => guessed(Obstacle::Error(ErrorSource::Tls)),
         // Not `Closed`, because the server did answer the connect request.
-        Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(Culprit::Other)),
+        Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(ErrorSource::Other)),
         None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => proven(Obstacle::Closed),
     }
 }

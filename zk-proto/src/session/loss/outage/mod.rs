@@ -61,7 +61,7 @@ impl<'a> Outage<'a> {
         }
         // One closed handshake before a reconnect may mean a brief election, or the same fault that
         // closed the lost connection. So blame that connection, but not with certainty.
-        let is_single_closed_handshake = self.closed_count() == 1 && self.failures.len() == 1;
+        let is_single_closed_handshake = self.closed_or_leaderless_count() == 1 && self.failures.len() == 1;
         if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
@@ -105,7 +105,7 @@ impl<'a> Outage<'a> {
             Obstacle::Closed => Verdict { cause: LossCause::ServerClosed { server }, is_certain: is_proven },
             // This machine may have lost its network instead.
             Obstacle::Unreachable => Verdict::likely(LossCause::ServerUnreachable { server, silent }),
-            Obstacle::Error(culprit) => Verdict { cause: culprit.cause(&server), is_certain: is_proven },
+            Obstacle::Error(error_source) => Verdict { cause: error_source.cause(&server), is_certain: is_proven },
             Obstacle::Left => Verdict::certain(LossCause::Moved),
             // These describe failed dials, and give no cause for an established connection.
             Obstacle::Refused | Obstacle::NoLeader | Obstacle::UnknownSession => {
@@ -153,8 +153,8 @@ impl<'a> Outage<'a> {
         self.failed_with(obstacle).map(|failure| failure.times as usize).sum()
     }
 
-    /// A server without a leader closes connections too.
-    fn closed_count(&self) -> usize {
+    /// A server that says that it has no leader closes the connection too.
+    fn closed_or_leaderless_count(&self) -> usize {
         self.count(Obstacle::Closed) + self.count(Obstacle::NoLeader)
     }
 

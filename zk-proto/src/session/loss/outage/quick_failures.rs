@@ -17,8 +17,8 @@ impl Outage<'_> {
     pub(super) fn blame_explicit_error(&self) -> Option<Verdict> {
         let errors = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Error(_)));
         let commonest = errors.max_by_key(|failure| self.count(failure.obstacle))?;
-        let Obstacle::Error(culprit) = commonest.obstacle else { return None };
-        let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
+        let Obstacle::Error(error_source) = commonest.obstacle else { return None };
+        let closed_or_refused = self.closed_or_leaderless_count() + self.count(Obstacle::Refused);
         // Require two more errors than closes and refusals. Servers are dialled in turn, so a
         // difference of one may only show which server came first.
         let is_dominant = closed_or_refused == 0 || self.count(commonest.obstacle) > closed_or_refused + 1;
@@ -32,7 +32,7 @@ impl Outage<'_> {
         }
         // Certain only if every dial failed in this way, and none has another explanation.
         Some(Verdict {
-            cause: culprit.cause(commonest.server),
+            cause: error_source.cause(commonest.server),
             is_certain: self.all_failures_prove(commonest.obstacle),
         })
     }
@@ -41,7 +41,7 @@ impl Outage<'_> {
         // With two of three servers down, each round of dials has two refusals, and one close
         // from the leaderless survivor. A single close may only be from a shutdown, so require
         // about one per round: `closed >= refusals / server_count`.
-        let closed = self.closed_count();
+        let closed = self.closed_or_leaderless_count();
         let closes_each_round = closed > 0 && closed * self.lost_link.server_count >= self.count(Obstacle::Refused);
         if !closes_each_round {
             return None;

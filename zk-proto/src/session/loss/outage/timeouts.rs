@@ -20,12 +20,11 @@ use crate::{
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // A hung server seems unreachable too, once its accept queue is full. But its host still
-        // acknowledges the bytes on an open connection.
+        // A hung server seems unreachable too, once its accept queue is full. But until then, dials
+        // hang in the handshake, and its host still acknowledges the bytes on an open connection.
         let is_server_hung =
             self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
-        // Without a route, dials fail at once. Both times are then zero, but the network is still
-        // the cause.
+        // Without a route, dials fail at once, and add no time. So it is enough that none was slow.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
         if self.any_failed_with(Obstacle::Unreachable) && is_mostly_unreachable && !is_server_hung {
             let is_certain = self.dials_prove_network_loss() || self.lost_packets_prove_network_loss();
@@ -57,7 +56,7 @@ impl Outage<'_> {
     /// Blames the server or stage whose slow dials took longest, in an outage up to `until`. This
     /// is the last diagnosis to be tried, so it also handles an outage without slow dials.
     pub(super) fn blame_slow_stage(&self, until: Instant) -> Verdict {
-        let lost = self.lost_link;
+        let lost_link = self.lost_link;
         // Whether the lost connection timed out, as opposed to being closed.
         let began_with_silence = !self.initial_silence.is_zero();
         let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
@@ -68,14 +67,14 @@ impl Outage<'_> {
             let cause = if began_with_silence { self.blame_lost_connection().cause } else { LossCause::Unclear };
             return Verdict::likely(cause);
         };
-        let is_lost_server = server.same_place(&lost.server);
+        let is_same_server = server.same_place(&lost_link.server);
         let cause = if stage != Stage::Handshake {
             LossCause::StepTooSlow { stage, waited: total_time }
-        } else if began_with_silence || is_lost_server {
-            // The lost server fell silent first, or hung in a handshake itself. That explains other
-            // servers' silence too: if it is the leader, its followers cannot answer.
-            let silent_time = until.saturating_since(lost.last_heard);
-            LossCause::ServerSilent { server: lost.server.clone(), silent: silent_time }
+        } else if began_with_silence || is_same_server {
+            // The server of the lost connection fell silent first, or hung in a handshake itself.
+            // That explains other servers' silence too: if it leads, its followers cannot answer.
+            let silent_time = until.saturating_since(lost_link.last_heard);
+            LossCause::ServerSilent { server: lost_link.server.clone(), silent: silent_time }
         } else {
             LossCause::ServerSilent { server: server.clone(), silent: total_time }
         };
