@@ -25,7 +25,7 @@ pub(super) const LENGTH_FIELD_BYTES: usize = 4;
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as the event queue has room.
     pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
-        self.handle_arrived_bytes(input);
+        self.update_timeouts_and_skip(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken_frame = false;
         // Stop if a frame has made the session drop this link.
@@ -65,7 +65,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Restarts the timeout for a silent server, and that of the current frame if another part has
     /// arrived. Discards the bytes of a reply that is being skipped.
     #[inline(always)]
-    fn handle_arrived_bytes(&mut self, input: &mut BytesMut) {
+    fn update_timeouts_and_skip(&mut self, input: &mut BytesMut) {
         let now = self.now;
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
@@ -81,16 +81,17 @@ impl<T, W: Clone> Session<T, W> {
         let was_not_reading = ready.was_backpressured || was_suspended;
         contact.handle_bytes(now);
 
+        // Both branches count the parts of the frame that is now arriving.
         let parts_received = if ready.skipping.is_none() {
             count_parts(input)
         } else {
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
-        let has_new_part = parts_received > ready.frame_parts;
+        let has_new_part = parts_received > ready.parts_at_last_restart;
         if is_new_frame || was_not_reading || has_new_part {
             contact.restart_frame_timeout(now);
-            ready.frame_parts = parts_received;
+            ready.parts_at_last_restart = parts_received;
         }
     }
 
@@ -132,7 +133,7 @@ impl<T, W: Clone> Session<T, W> {
                 if has_taken_frame {
                     // Any remaining bytes begin the next frame, whose timeout starts now.
                     contact.restart_frame_timeout(self.now);
-                    ready.frame_parts = count_parts(input);
+                    ready.parts_at_last_restart = count_parts(input);
                 }
                 if input.is_empty() {
                     contact.handle_frame_end();

@@ -1,16 +1,14 @@
 //! Tells when guards, such as held locks, *lapse*: the session may have expired, so they count as
 //! lost.
 //!
-//! A reply *confirms* the session if it proves that the session was alive when the request was
-//! sent. `Liveness` computes two deadlines from the last such request:
+//! A reply *confirms* the session: it proves that the session was alive when the request was sent.
+//! Suppose that the session timeout is 10 s, the safety margin is 1 s, and the last confirming
+//! request was sent at 0 s. The session may expire at 10 s, so guards lapse at 9 s. That time is
+//! called `valid_until`.
 //!
-//! | deadline | time after the request | applies |
-//! |---|---|---|
-//! | `valid_until` | the session timeout minus a safety margin | after a disconnect |
-//! | `connected_lapse_deadline` | the same, but at least half the timeout | otherwise |
-//!
-//! The second keeps a very large margin from ending guards between two heartbeats of a healthy
-//! connection.
+//! With a margin of 8 s, `valid_until` would be at 2 s, before the next heartbeat of a healthy
+//! connection. So while the client is connected, it caps the margin at half the timeout. Guards
+//! then lapse at 5 s, the `connected_lapse_deadline`.
 
 use super::Session;
 #[cfg(feature = "recipes")]
@@ -18,18 +16,7 @@ use super::State;
 use crate::Instant;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Only a confirmation postpones this: other incoming bytes do not show that the server hears
-    /// the client.
-    pub(crate) fn connected_lapse_deadline(&self) -> Option<Instant> {
-        self.liveness.lapses_at()
-    }
-
-    #[cfg(feature = "recipes")]
-    pub(crate) fn is_confirmation_too_old(&self, now: Instant) -> bool {
-        self.connected_lapse_deadline().is_some_and(|deadline| deadline <= now)
-    }
-
-    /// Returns the deadline that applies now. The client records a lapse once it has passed.
+    /// Returns when guards lapse in the current state, or `None` before the first confirmation.
     #[cfg(feature = "recipes")]
     pub(crate) fn lapse_deadline(&self) -> Option<Instant> {
         match self.state() {
@@ -38,11 +25,21 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns the `valid_until` that a guard reports to its holder.
+    /// Returns when guards lapse if the client stays connected and gets no further confirmation.
+    pub(crate) fn connected_lapse_deadline(&self) -> Option<Instant> {
+        self.liveness.connected_lapse_deadline()
+    }
+
+    #[cfg(feature = "recipes")]
+    pub(crate) fn is_confirmation_too_old(&self, now: Instant) -> bool {
+        self.connected_lapse_deadline().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// Returns the `valid_until` that guards report to their holders, frozen during a disconnect.
     ///
-    /// While suspended, that is the time in `State::Suspended`, at which the guard's background
-    /// task ends it. It can be earlier than `lapse_deadline`, because the handshake of a reconnect
-    /// confirms the session before the state changes.
+    /// Suppose that the session is suspended with a `valid_until` of 9 s. A handshake at 8 s
+    /// confirms it, but authentication takes until 10 s. Guards still end at 9 s, so they must not
+    /// report the later time.
     #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {

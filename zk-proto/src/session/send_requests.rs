@@ -1,5 +1,8 @@
-//! Moves requests from the send queue into the next write, as far as flow control (the [`Window`])
-//! allows. Fails those that this server does not support.
+//! Moves a *batch* of requests from the send queue into the next transmit.
+//!
+//! A batch ends at the size limit of a transmit, at the limit of requests in flight, or when the
+//! flow-control [`Window`] has no more [`Room`]. Room is measured in bytes, frames and *weight*. A
+//! read weighs more than a write, because its reply can be large.
 
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -28,19 +31,19 @@ use crate::{
 const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
 
 impl<T, W: Clone> Session<T, W> {
+    /// Appends one batch. Fails the requests that this server does not support.
     #[inline(always)]
     pub(super) fn append_queued_requests(&mut self, transmit: &mut Transmit) {
         let now = self.now;
         let limits = &self.config.limits;
         let Phase::Ready(ready) = &mut self.phase else { return };
-        // Everything except credentials renews the session on the server. That includes what
-        // `transmit` already has, such as a ping.
-        let mut renews_session = transmit.has_remaining();
+        let had_earlier_frames = transmit.has_remaining();
+        let mut has_added_request = false;
         let mut unsupported = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
         // the link awaits its last replies before a move to another server (`leaving`).
         if ready.replay.is_none() && !ready.leaving {
-            let room = ready.room_for_batch(self.send_queue.len(), self.liveness.has_guards, limits);
+            let room = ready.window_room(self.send_queue.len(), self.liveness.has_guards, limits);
             let batch_limits = ready.batch_limits(room, transmit.remaining(), limits, now);
             let Self { send_queue, auths, bundling, .. } = self;
             let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
@@ -54,7 +57,7 @@ impl<T, W: Clone> Session<T, W> {
                     ready.auths_in_flight.push_back(index);
                 }
                 _ => {
-                    renews_session = true;
+                    has_added_request = true;
                     add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
                 }
             };
@@ -62,8 +65,8 @@ impl<T, W: Clone> Session<T, W> {
             send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_unsupported);
         }
 
-        if renews_session {
-            // Postpones the next heartbeat.
+        // Any frame except credentials renews the session, so the next heartbeat can wait.
+        if had_earlier_frames || has_added_request {
             if let Some(contact) = self.liveness.contact_mut() {
                 contact.handle_requests_sent(now);
             }
@@ -78,25 +81,25 @@ impl<T, W: Clone> Session<T, W> {
 
 impl<T> Ready<T> {
     #[inline(always)]
-    fn room_for_batch(&self, queued_requests: usize, has_guards: bool, limits: &Limits) -> Room {
+    fn window_room(&self, queued_requests: usize, has_guards: bool, limits: &Limits) -> Room {
         // Fast path: a single request on an idle link always fits. A batch takes requests until it
         // has reached a limit, so a room of 1 admits one request of any size.
         if self.in_flight.is_empty() && queued_requests == 1 {
             return Room { weight: 1, bytes: 1, frames: 1 };
         }
-        let room = self.window.room(limits.min_in_flight_requests);
+        // The window grows with the server's speed, and starts at this size.
+        let min_window = limits.min_in_flight_requests;
+        let room = self.window.room(min_window);
         if has_guards { Room { bytes: room.bytes.min(BATCH_BYTES_WITH_GUARDS), ..room } } else { room }
     }
 
-    /// Combines the window's `room` with the configured `limits`. The batch already has
-    /// `used_bytes`, which `room` does not include.
+    /// Combines the window's `room` with the configured `limits`. `used_bytes` are already in the
+    /// transmit, such as a ping. They count towards its size, but take nothing from `room`.
     #[inline(always)]
     fn batch_limits(&self, room: Room, used_bytes: usize, limits: &Limits, now: Instant) -> BatchLimits {
-        let max_batch_bytes = limits.helping_bytes;
         let free_slots = limits.in_flight_requests.saturating_sub(self.in_flight.len());
         BatchLimits {
-            limit_bytes: max_batch_bytes.min(room.bytes.saturating_add(used_bytes)),
-            // A read weighs more than a write, because its reply can be large.
+            limit_bytes: limits.transmit_bytes().min(room.bytes.saturating_add(used_bytes)),
             limit_weight: room.weight,
             // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
             limit_frames: room.frames.min(free_slots),

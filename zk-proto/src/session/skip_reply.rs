@@ -42,6 +42,7 @@ impl<T, W: Clone> Session<T, W> {
         if is_internal || !is_plausible_reply {
             return Err(too_long());
         }
+        // Wait for the rest of the header.
         let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Nothing) };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
@@ -50,9 +51,8 @@ impl<T, W: Clone> Session<T, W> {
 
         let request_count = usize::from(oldest.requests_in_frame);
         let &Entry { op, promised_size, .. } = oldest;
-        // The reply may be for a *bundle*: several reads in one `multiRead`. Each result alone may
-        // fit the limit, so these reads do not fail, and `handle_reply_without_body` resends them
-        // one by one. But they fail if a later request is in flight: they must not see its effect.
+        // The reads of a *bundle* share one `multiRead`, and each result alone may fit the limit.
+        // Resend them singly, unless a later request is in flight, whose effect they must not see.
         let can_resend_singly = request_count > 1 && ready.in_flight.len() == request_count;
         // An error in the header takes precedence over `ReplyTooLarge`.
         if header.err == ErrorCode::Ok && !can_resend_singly {
@@ -89,7 +89,6 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(watch) = request.watch {
             self.watches.get_or_create().give_up(watch);
         }
-        // There is no tag if no caller waits for the reply.
         if let Some(tag) = request.tag {
             let error = RequestError::ReplyTooLarge { bytes, limit: self.config.limits.receive_frame_bytes };
             self.stats.failed(request.op, error);
@@ -106,7 +105,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             contact.restart_frame_timeout(self.now);
-            ready.frame_parts = parts_skipped;
+            ready.parts_at_last_restart = parts_skipped;
             ready.skipping = Some(Box::new(skipping));
         }
         Skipped::Partly

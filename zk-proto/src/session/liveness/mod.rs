@@ -12,7 +12,7 @@
 //! | 1.5 s | `sync_at`: with guards, check that the server reaches its leader |
 //! | 3 s | `ping_at`: send a heartbeat |
 //! | 8 s | `leave_at`: leave the silent server, in time to reach another (earlier with guards) |
-//! | 9 s | `valid_until`: guards are lost (`lapses_at` while connected, which caps the margin) |
+//! | 9 s | `valid_until`: guards are lost (while connected, at `connected_lapse_deadline`) |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
 //! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The driver asks
@@ -207,7 +207,7 @@ impl Liveness {
 
     /// Returns when a connected client loses its guards. This is `valid_until` with the margin
     /// capped, so that a large margin cannot end guards on a healthy connection.
-    pub(super) fn lapses_at(&self) -> Option<Instant> {
+    pub(super) fn connected_lapse_deadline(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout_nanos - self.capped_margin_nanos()))
     }
 

@@ -41,7 +41,7 @@ impl Liveness {
         }
         let time_to_move = Duration::from_nanos(self.timeout_nanos / 6) + self.connect_time() * 2;
         let not_before = contact.silent_since().plus_nanos(self.timeout_nanos / 3);
-        Some((self.lapses_at()? - time_to_move).max(not_before))
+        Some((self.connected_lapse_deadline()? - time_to_move).max(not_before))
     }
 
     /// Postpones `leave_at` if the driver is late with a heartbeat, because the server's answer

@@ -1,4 +1,7 @@
 //! Delivers a reply to the owner of its request: a caller, or the session itself.
+//!
+//! For example, the reply to a caller's `getData` with a watch stops the request's timeout,
+//! activates the watch, and updates the statistics. It then becomes an [`Event::Reply`].
 
 use alloc::boxed::Box;
 
@@ -23,11 +26,7 @@ use crate::{
 };
 
 impl<T, W: Clone> Session<T, W> {
-    /// Ends a request with its reply.
-    ///
-    /// `zxid_before` is the last zxid seen before the reply. Before 3.9, setting a recursive watch
-    /// removes a child watch, which the session then sets again from this zxid. The reply's zxid
-    /// would be too new: a child may have changed just before the reply.
+    /// Ends a request with its reply. `zxid_before` is the last zxid seen before the reply.
     // Inlined to avoid copying `entry`.
     #[inline(always)]
     pub(in crate::session) fn complete(
@@ -48,7 +47,12 @@ impl<T, W: Clone> Session<T, W> {
         }
         if let (Some(sent), Owner::Caller { .. } | Owner::Detached { .. }) = (entry.sent, &entry.owner) {
             self.update_reply_stats(&entry, header.err, &body, sent);
-            self.update_node_tracking(&entry, header, &body);
+            let is_plain_read = bundle::fits_multi_read(entry.op);
+            if is_plain_read {
+                self.check_result_size(&entry, header.err, &body);
+            } else {
+                self.track_ephemerals(&entry, header, &body);
+            }
         }
         match entry.owner {
             Owner::Session(internal) => return self.complete_internal(&entry, internal, header.err, body),
@@ -73,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
                 self.events.push_back(Event::Reply { tag, result });
             }
         }
-        self.check_auth_required(header.err);
+        self.end_if_sasl_required(header.err);
         Ok(())
     }
 
@@ -93,19 +97,21 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Checks the size of a read's result, or learns the session's ephemeral nodes from a write.
+    /// Compares a result's size with the maximum that the caller has declared, if any.
     #[inline(always)]
-    fn update_node_tracking(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
-        let may_have_size_promise = bundle::fits_multi_read(entry.op);
-        if may_have_size_promise {
-            if header.err == ErrorCode::Ok {
-                self.check_promised_size(entry.op, entry.promised_size, body.len());
-            }
-            return;
+    fn check_result_size(&mut self, entry: &Entry<T>, error: ErrorCode, body: &Bytes) {
+        if error == ErrorCode::Ok {
+            self.check_promised_size(entry.op, entry.promised_size, body.len());
         }
+    }
+
+    /// Notes the ephemeral nodes that a request has created or deleted.
+    #[inline(always)]
+    fn track_ephemerals(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
         self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
+        // A *receipt* is an ephemeral node that proves a write in case its reply is lost. This
+        // caller gets the reply, so its receipt may be deleted.
         if entry.write_kind == WriteKind::WithReceipt && matches!(entry.owner, Owner::Caller { .. }) {
-            // The caller gets the reply, so it needs no receipt node to learn the outcome.
             self.handle_receipt_reply(header.err, body);
         }
     }
@@ -120,8 +126,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Handles the reply to a request that the session has sent for itself. [`Internal`] says what
-    /// each one is for.
+    /// Handles the reply to a request that the session has sent for itself.
     fn complete_internal(
         &mut self,
         entry: &Entry<T>,
@@ -129,31 +134,27 @@ impl<T, W: Clone> Session<T, W> {
         error: ErrorCode,
         body: Bytes,
     ) -> Result<(), Violation> {
-        // A demand for SASL ends the session. Most arms would mistake it for their own failure.
-        let handles_any_error = matches!(
-            internal,
-            Internal::Close | Internal::FeatureFlags | Internal::Measure(_) | Internal::TrackerStat(_)
-        );
-        if error == ErrorCode::SessionClosedRequireSaslAuth && !handles_any_error {
-            self.check_auth_required(error);
-            return Ok(());
-        }
         match internal {
-            Internal::Close => self.end(End::Closed),
-            Internal::FeatureFlags => {
-                self.handle_feature_reply(error, Decoder::new(body));
-                self.check_auth_required(error);
+            Internal::Close => {
+                // The session ends as closed, whatever the error.
+                self.end(End::Closed);
+                return Ok(());
             }
-            Internal::Measure(node) => {
-                self.handle_node_size(node, body);
-                self.check_auth_required(error);
-            }
+            Internal::FeatureFlags => self.handle_feature_reply(error, Decoder::new(body)),
+            // An `exists` that asks for the size of a node.
+            Internal::Measure(node) => self.handle_node_size(node, body),
+            // An `exists` of a *tracker*, which detects changes of one node's children.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
+
+            // The arms below would mistake a demand for SASL for a failure of their own request.
+            _ if error == ErrorCode::SessionClosedRequireSaslAuth => {}
+
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {
                 // Either the server is older than 3.6 and is about to close the connection, or it
                 // has set only the one-shot watches (`WatchManagerOptimized`).
                 self.drop_persistent_watches();
             }
+            // These three are `setWatches` requests. The last two set a single watch.
             Internal::SetWatches { .. } | Internal::SetMissingWatch { .. } => check_watches_set(error)?,
             Internal::SetTrackerWatch(tracker) => {
                 check_watches_set(error)?;
@@ -168,6 +169,7 @@ impl<T, W: Clone> Session<T, W> {
             Internal::DeleteReceipt { path_hash } if error == ErrorCode::Ok => self.ephemerals.note_deleted(path_hash),
             Internal::DeleteReceipt { .. } | Internal::Sync | Internal::Auth(_) => {}
         }
+        self.end_if_sasl_required(error);
         Ok(())
     }
 }

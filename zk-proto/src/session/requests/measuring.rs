@@ -62,7 +62,7 @@ impl MeasuredNode {
 
 impl<T> Entry<T> {
     /// Returns whether this is a lost `multiRead` with too many nodes to resend it unmeasured.
-    pub(super) fn needs_measuring(&self) -> bool {
+    pub(super) fn is_lost_large_multi_read(&self) -> bool {
         let Owner::Caller { extras: Some(extras), .. } = &self.owner else { return false };
         self.op == OpCode::MultiRead
             && self.losses > 0
@@ -105,7 +105,7 @@ impl<T, W: Clone> Session<T, W> {
     /// disconnect, when the lost requests are back in the send queue.
     #[cold]
     pub(in crate::session) fn measure_lost_reads(&mut self) {
-        let to_measure = self.send_queue.iter().filter(|entry| entry.needs_measuring());
+        let to_measure = self.send_queue.iter().filter(|entry| entry.is_lost_large_multi_read());
         let to_measure: Vec<_> = to_measure.map(|entry| (entry.id, entry.decode_reads())).collect();
         for (multi_read, reads) in to_measure {
             // Discard the sum from an earlier connection.

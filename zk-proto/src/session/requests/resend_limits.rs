@@ -16,23 +16,21 @@
 //! | 6 or more | fails the read with `LostRepeatedly` |
 //! | 6 or more, and the last connection answered nothing | resends the read after a `sync` |
 //!
-//! Two cases escalate sooner. A `multiRead` of many nodes is sent alone after one loss. A request
-//! whose reply violates the protocol twice fails with `Lost`.
-//!
 //! # Retried writes
 //!
-//! A write can cause disconnects too, but the session does not resend it. The write fails with
-//! `Lost`, and a recipe (such as an idempotent write) may retry it as a new request. So the recipe
-//! keeps the count, and passes it in with each retry ([`Session::mark_last_request_as_retry`]).
+//! A write can cause disconnects too, but the session does not resend it. The write fails, and a
+//! recipe may retry it as a new request. So the recipe counts the losses, and *marks* each retry
+//! with its count ([`Session::mark_last_request_as_retry`]). For a write that is always lost:
 //!
-//! | the recipe's count | what happens |
-//! |---|---|
-//! | 1 or 2 | the session sends the retry together with other requests |
-//! | 3 | the session sends the retry alone |
-//! | 4 | the recipe gives up, and passes `LostRepeatedly` on to the program |
+//! | attempt | marked with | sent | fails with | the recipe then |
+//! |---|---|---|---|---|
+//! | 1 | nothing | with other requests | `Lost` | counts 1 |
+//! | 2 | 1 | with other requests | `LostRepeatedly` | counts 2 |
+//! | 3 | 2 | with other requests | `LostRepeatedly` | counts 3 |
+//! | 4 | 3 | alone | `LostRepeatedly` | gives up |
 //!
-//! The count is 1 after the first attempt. If a retry is lost too, its error says how to count:
-//! `LostRepeatedly` adds one, and `Lost` does not, because the write is an unlikely cause.
+//! A retry that is unlikely to have caused the disconnect fails with `Lost` instead, which the
+//! recipe does not count.
 
 use alloc::collections::VecDeque;
 
@@ -67,15 +65,15 @@ enum LossHistory {
     Clean,
     /// The session has counted these losses for a read that it resends.
     ResentRead { losses: u8 },
-    /// A recipe has counted these losses for earlier attempts of a write.
+    /// A recipe has marked this write with the losses of its earlier attempts.
     RetriedWrite { losses: u8 },
 }
 
-/// Counts a lost connection against the requests in flight that may have caused the disconnect.
+/// Decides which requests in flight may have caused a disconnect, and counts it against the reads
+/// among them. Recipes count for their writes.
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
-    // The loss counts against each retried write that is not exempted here, whatever the cause.
-    exempt_unlikely_writes(in_flight);
+    unmark_unlikely_retries(in_flight);
     // If the client chose to disconnect, no read is to blame.
     if *cause == DisconnectReason::Left {
         return;
@@ -86,12 +84,12 @@ pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Ent
     }
 }
 
-/// Keeps this loss from counting against the retried writes that are unlikely to have caused it.
-/// The likely causes are the oldest retried writes, and the largest, which may exceed a size limit.
+/// Makes the retried writes that are unlikely causes fail with `Lost`, like a first attempt. Only
+/// the oldest retries stay marked, and the largest, which may exceed a size limit.
 ///
 /// If every retried write counted the loss, a few disconnects during a burst of writes would make
 /// the session send the whole burst alone, one write per round trip.
-fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
+fn unmark_unlikely_retries<T>(in_flight: &mut VecDeque<Entry<T>>) {
     // In reverse, because `max_by_key` returns the last of equal items, and the oldest should win.
     let newest_first = in_flight.iter().rev().filter(|entry| entry.is_retried_write());
     let largest = newest_first.max_by_key(|entry| entry.frame_bytes).map(|entry| entry.id);
@@ -99,8 +97,7 @@ fn exempt_unlikely_writes<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let oldest_first = in_flight.iter_mut().filter(|entry| entry.is_retried_write());
     for entry in oldest_first.skip(MAX_POSSIBLE_CAUSES) {
         if Some(entry.id) != largest {
-            // It now fails with `Lost`. The recipe still has its own count.
-            entry.losses = 0;
+            entry.unmark_retry();
         }
     }
 }
@@ -152,15 +149,22 @@ impl<T> Entry<T> {
         matches!(self.loss_history(), LossHistory::RetriedWrite { .. })
     }
 
+    /// Removes the recipe's mark. The recipe keeps its own count.
+    fn unmark_retry(&mut self) {
+        self.losses = 0;
+    }
+
     /// Returns whether no other request may be in flight together with this one.
     #[inline]
     pub(super) fn must_be_sent_alone(&self) -> bool {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // A lost `multiRead` of many nodes waits for all replies, because the requests in front
-            // of it measure those nodes.
-            LossHistory::ResentRead { losses } => losses >= READ_LOSSES_TO_SEND_ALONE || self.needs_measuring(),
+            // The reply to a large `multiRead` can crash a server. So after one loss, the session
+            // asks for the sizes of its nodes, and the `multiRead` waits for those replies.
+            LossHistory::ResentRead { losses } => {
+                losses >= READ_LOSSES_TO_SEND_ALONE || self.is_lost_large_multi_read()
+            }
         }
     }
 
@@ -174,8 +178,9 @@ impl<T> Entry<T> {
             LossHistory::Clean => return None,
             // A write that was still in the send queue cannot be the cause.
             LossHistory::RetriedWrite { .. } if self.sent.is_none() => return None,
-            // The recipe's count does not include the current loss yet.
+            // Tells the recipe to count this loss. The recipe decides whether to give up.
             LossHistory::RetriedWrite { losses } => u32::from(losses) + 1,
+            // The session gives up on the read.
             LossHistory::ResentRead { losses } if losses >= READ_LOSSES_TO_FAIL && has_link_replied => {
                 u32::from(losses)
             }

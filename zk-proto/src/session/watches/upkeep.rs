@@ -127,8 +127,6 @@ impl<T, W: Clone> Session<T, W> {
             });
         }
         self.check_child_trackers();
-        // Like any reply, this one may say that the server requires SASL.
-        self.check_auth_required(error);
         Ok(())
     }
 

@@ -75,9 +75,9 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
-    /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
-    /// counts as a sign of life.
-    pub(crate) frame_parts: usize,
+    /// How many parts (of at least 16 KiB) of the incomplete frame had arrived when its timeout
+    /// last restarted. Each new part counts as a sign of life.
+    pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(crate) skipping: Option<Box<Skipping>>,
     /// Memory for large replies.
@@ -121,7 +121,7 @@ impl<T> Ready<T> {
             leaving: false,
             was_backpressured: false,
             unparsed_len: 0,
-            frame_parts: 0,
+            parts_at_last_restart: 0,
             skipping: None,
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
@@ -151,10 +151,6 @@ impl<T> Ready<T> {
         self.refused_ops = self.refused_ops.union(OpSet::same_release_or_later(op));
         self.unsupported = self.unsupported.union(self.refused_ops);
         self.gate.mark_unsupported(self.unsupported);
-    }
-
-    pub(crate) fn is_draining(&self) -> bool {
-        self.pause_until_drained && !self.in_flight.is_empty()
     }
 
     /// Returns the position of a caller's request in flight.

@@ -27,7 +27,7 @@ use crate::{
 
 impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
-    /// requests in flight, the others were not. `zxid_before` is only passed on.
+    /// requests in flight, the others were not. `zxid_before` is the last zxid before the reply.
     pub(in crate::session::requests) fn handle_bundle_reply(
         &mut self,
         first: Entry<T>,
@@ -45,7 +45,8 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         }
 
-        // The first bundle sent to a server is a *trial*: it may not support `multiRead`.
+        // The first bundle sent to a server is a *trial*: it may not support `multiRead`. The gate
+        // records which operations still need a trial.
         let is_trial = ready.gate.is_trial(&first);
         if is_trial && header.err == ErrorCode::Ok {
             ready.gate.mark_supported(first.required_op, &ready.in_flight);
@@ -64,7 +65,7 @@ impl<T, W: Clone> Session<T, W> {
                 self.requeue_singly(first, remaining_count);
                 return Ok(());
             }
-            // It is too late to resend, so each read fails.
+            // It is too late to resend, so each read fails with `header.err`.
         }
         self.complete_bundled_reads(first, header, zxid_before, reply)
     }
@@ -85,7 +86,6 @@ impl<T, W: Clone> Session<T, W> {
             let is_malformed = result.is_none();
             if is_malformed {
                 let Phase::Ready(ready) = &mut self.phase else { break };
-                // Send no more bundles on this connection.
                 ready.bundles_reads = false;
                 let is_last_in_flight = ready.in_flight.len() == remaining_count;
                 if is_last_in_flight {

@@ -2,7 +2,8 @@
 //!
 //! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. The
 //! other requests in flight lose their replies. Yet 3.4.14 applies all earlier requests, and even
-//! the next one. So the outcome of a write among them would be unknown.
+//! the next one. So the outcome of a write among them would be unknown. In this file, a *write* is
+//! any request that is unsafe to lose, and a *read* is any other, such as one that may be resent.
 //!
 //! For example, `setData`, `addWatch` and `delete` are queued for a server of unknown version.
 //! `addWatch` needs ZooKeeper 3.6, so it is a *trial*: a request that the server may not support.
@@ -109,7 +110,8 @@ impl Gate {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
-            // A refused multi causes no disconnect. So a resendable one is as safe as a read.
+            // A refused multi causes no disconnect. One that may be resent is declared to be a
+            // read, so later requests may overtake it.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }

@@ -122,7 +122,7 @@ fn bit(op: OpCode) -> u16 {
 }
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names no
-/// operation. `suspect` has at most one: the one in the multi that needs the latest release.
+/// operation. `suspect` holds the multi's newest optional operation, or is empty.
 ///
 /// The real cause may be a `create2` in the same multi, so the guess includes that too. Falling
 /// back to `create` is harmless even if the guess is wrong.

@@ -6,6 +6,9 @@
 //! For example, ZooKeeper 3.4 answers the first `create2` with `Unimplemented`, and closes the
 //! connection. The session records `create2` as unsupported, reconnects, and resends the request as
 //! a plain `create`. A refused request without such a fallback fails.
+//!
+//! A link keeps two records: `unsupported` has the operations not to send, and `gate` those that
+//! still need a trial. A request is judged by its `required_op`: its newest optional operation.
 
 use bytes::Bytes;
 
@@ -71,14 +74,13 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         if restores_watches(&entry) && header.err == ErrorCode::ThrottledOp {
             // The server knows the operation, and is only overloaded. Discard this request, and
-            // restore the watches after a back-off.
+            // send (*replay*) its watches again after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
             self.handle_throttled_replay(&entry);
             return Ok(());
         }
 
-        // `gate` tracks which operations still need a trial.
         let is_trial = ready.gate.is_trial(&entry);
         let Some(refusal) = Refusal::in_reply(header, entry.op, is_trial) else {
             // A server that demands SASL rejects any request, which proves nothing.
@@ -142,8 +144,7 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
         Refusal::UndecodableMulti => {
-            // The reply does not say which operation the server could not decode. Suspect
-            // `required_op`: of the multi's operations, it needs the highest ZooKeeper version.
+            // The reply does not say which operation the server could not decode.
             ready.unsupported = ready.unsupported.union(super::guess_unsupported(entry.required_op));
             ready.gate.mark_unsupported(ready.unsupported);
         }

@@ -91,7 +91,7 @@ fn the_number_of_remembered_servers_is_bounded() {
 }
 
 #[test]
-fn an_operation_that_is_found_missing_twice_stays_missing() {
+fn a_union_keeps_operations_that_are_in_both_sets() {
     let since_3_6 = OpSet::same_release_or_later(OpCode::MultiRead);
     let since_3_7 = OpSet::same_release_or_later(OpCode::WhoAmI);
 

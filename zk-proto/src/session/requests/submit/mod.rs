@@ -35,7 +35,7 @@ use crate::{
 };
 use draft::Draft;
 
-/// Too large to count as a promise, which makes `submit_small` a plain `submit`.
+/// A reply size too large to be promised, which makes `submit_small` a plain `submit`.
 const NO_SIZE_PROMISE: usize = usize::MAX;
 
 /// Options of a request. Later versions may have more fields: end a literal with
@@ -129,6 +129,7 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
+        // For a multi, this is the operation that needs the newest server.
         draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
         // The session tracks which ephemeral nodes it owns.
@@ -163,7 +164,8 @@ impl<T, W: Clone> Session<T, W> {
         let kind = request.kind();
         // Before 3.9, a new watch replaces a persistent one on the same path. To prevent that, the
         // request may have to go without its watch flag, or ask for a recursive watch.
-        let (wire_mode, path_slot) = self.watches.get_or_create().wire_mode(kind, &path);
+        // `get_or_create` allocates the watch registry on first use.
+        let (wire_mode, path_lookup) = self.watches.get_or_create().wire_mode(kind, &path);
         let encode = |out: &mut Encoder<'_>| match wire_mode {
             WireMode::Recursive => {
                 out.path(request.path());
@@ -176,7 +178,7 @@ impl<T, W: Clone> Session<T, W> {
             Ok(draft) => draft,
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
-        let watch_id = self.watches.get_or_create().add_pending(kind, wire_mode, &path, path_slot, &root, watch);
+        let watch_id = self.watches.get_or_create().add_pending(kind, wire_mode, &path, path_lookup, &root, watch);
         let ops = None;
         Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch_id), ops, &options), watch_id))
     }

@@ -28,7 +28,7 @@ impl<W: Clone> Registry<W> {
     ///
     /// Only the last byte changes: a read ends with its watch flag, an `addWatch` with its mode.
     #[cold]
-    pub(in crate::session) fn rewrite_queued_requests<T>(&mut self, send_queue: &mut SendQueue<T>) {
+    pub(in crate::session) fn adapt_queued_watch_requests<T>(&mut self, send_queue: &mut SendQueue<T>) {
         // For each path, the persistent kinds that earlier requests in the queue will set.
         let mut queued_kinds = BTreeMap::new();
         send_queue.change_last_bytes(|entry| {
