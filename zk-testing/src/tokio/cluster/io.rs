@@ -40,15 +40,14 @@ const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
     let any_thread_clock = install_clock(&mut driver, shared.clock);
     let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), any_thread_clock };
-    let driving = pin!(client::drive(driver, io));
-    let mut running = pin!(peer.lifecycle.run_unless_halted(driving, DRIVER_RESUME_DELAY));
-    let ended = poll_fn(|cx| {
-        // `poll_timer` may have begun to skip heartbeats when the driver went to sleep.
+    let driver_loop = pin!(client::drive(driver, io));
+    let mut haltable_loop = pin!(peer.lifecycle.run_while_alive(driver_loop, DRIVER_RESUME_DELAY));
+    let outcome = poll_fn(|cx| {
+        // The driver may have slept through heartbeats. It must not find them overdue.
         shared.lock().resume_heartbeats(peer.number);
-        running.as_mut().poll(cx)
+        haltable_loop.as_mut().poll(cx)
     });
-    // `run_unless_halted` returns `None` if the process ends before the driver does.
-    let has_process_ended = ended.await.is_none();
+    let has_process_ended = outcome.await.is_none();
     if has_process_ended {
         shared.lock().disconnect_client(peer.number);
         // Dropping the driver would fail the calls of tasks that have outlived their process. They
@@ -81,6 +80,7 @@ fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant +
 struct ClusterIo {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
+    /// While the driver sleeps through heartbeats, the client's callers read the time from this.
     any_thread_clock: Arc<dyn Fn() -> Instant + Send + Sync>,
 }
 

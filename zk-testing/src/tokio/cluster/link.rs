@@ -42,8 +42,8 @@ pub(super) struct Peer {
     pub(super) number: usize,
     /// Whether the client is exempt from injected faults.
     pub(super) is_fault_exempt: bool,
-    /// Controls the client's periodic work, such as heartbeats.
-    pub(super) idling: Idling,
+    /// Test hooks into the client, which control its periodic requests, such as heartbeats.
+    pub(super) hooks: Idling,
     /// Whether the client is paused or has crashed.
     pub(super) lifecycle: Arc<Lifecycle>,
     pub(super) fault_state: Mutex<FaultState>,
@@ -83,7 +83,8 @@ pub(super) struct Link {
     pub(super) is_closed_by_client: bool,
     /// Whether a close by the server is hidden from the client, as in a network partition.
     pub(super) is_silent: bool,
-    /// How many requests in a row have repeated a recent one and changed nothing.
+    /// How many requests in a row have repeated a recent one and changed nothing. The connection's
+    /// `Tap` counts them, so this stays 0 outside `explore`.
     pub(super) repeated_requests: u32,
     /// When the server's latest bytes arrive at the client. It may be in the future.
     pub(super) last_received: Instant,
@@ -133,7 +134,7 @@ impl Link {
     /// Holds back the server's output until the client has received nothing for `silence`.
     ///
     /// The client's read timeout also counts from the last received bytes. If `silence` counted
-    /// from now, the total could exceed that timeout, and the client would disconnect.
+    /// from now, the time since those bytes could exceed the timeout, and cause a disconnect.
     pub(super) fn slow_down(&mut self, silence: Duration) {
         self.slow_until = self.last_received + silence;
     }

@@ -36,14 +36,17 @@ use crate::{
 /// Clones are handles of the same server, which runs as long as a handle or a client exists. A
 /// read shows all earlier writes of all clients, unless `explore` injects a fault.
 ///
-/// Requests normally take no virtual time. After a client has sent 100 in a row, each reply takes a
-/// millisecond, so that time passes for a loop that polls. Under `explore`, each reply takes 50 ms
-/// if those 100 only repeated the same few requests.
+/// Requests normally take no virtual time. So that a loop of requests cannot stop the clock, each
+/// reply takes a millisecond once a client has sent 100 in a row. Under `explore`, a client may
+/// poll throughout a long fault. To keep such runs short, each reply takes 50 ms if those 100 only
+/// repeated the same few requests.
 ///
-/// Idle clients cost nothing. Their heartbeats are counted instead of sent. Recipes normally poll
-/// for watch events that the server withheld because of an ACL; here that polling starts only once
-/// an ACL denies a read. So the real time that a test takes depends on its requests, not on the
-/// virtual time that passes.
+/// The real time that a test takes depends on its requests, not on the virtual time that passes,
+/// because idle clients send nothing:
+///
+/// * Their heartbeats are only counted.
+/// * Recipes normally poll for watch events that the server withheld because of an ACL. Here that
+///   polling starts only once an ACL denies a read.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
@@ -68,8 +71,7 @@ impl Cluster {
     #[track_caller]
     pub fn new() -> Self {
         let mut options = Options::default();
-        // A recording exists only under `explore`.
-        if Recording::current().is_some() {
+        if is_explored() {
             options.tick_time = Duration::from_secs(2);
             // `None` means twenty ticks.
             options.max_session_timeout = None;
@@ -149,7 +151,8 @@ impl Cluster {
         Self { is_fault_exempt: true, ..self.clone() }
     }
 
-    /// Runs `action` on the server, and then sends the effects to the connections.
+    /// Runs `action` on the server, and then sends the effects to the connections. The methods that
+    /// `hooks!` adds below are built on this.
     fn with_state<T>(&self, action: impl FnOnce(&mut ClusterState) -> T) -> T {
         // Another thread would read the system's clock instead of the runtime's.
         let _clock = self.runtime.enter();
@@ -159,7 +162,7 @@ impl Cluster {
         state.resume_all_heartbeats(now);
         state.handle_server_timeouts(now);
         let outcome = action(&mut state);
-        state.flush(now);
+        state.finish_turn(now);
         outcome
     }
 }
@@ -167,10 +170,15 @@ impl Cluster {
 // Adds the fault injection and inspection methods that `TestServer` has too.
 hooks!(Cluster);
 
+/// Returns whether this thread runs a test under `explore`.
+fn is_explored() -> bool {
+    Recording::current().is_some()
+}
+
 /// Under `explore`, makes the server return children unsorted, as real servers do: they use the
 /// order of a hash table.
 fn unsort_if_explored(options: &mut Options) {
-    if Recording::current().is_some() && options.order == Order::Sorted {
+    if is_explored() && options.order == Order::Sorted {
         options.order = Order::Unsorted;
     }
 }
@@ -189,13 +197,13 @@ impl Runtime for Cluster {
 
     fn start(&self, driver: Driver) {
         let lifecycle = self.lifecycle().unwrap_or_default();
-        // `idling` returns the hooks with which the cluster skips an idle client's heartbeats.
+        // `idling` returns the test hooks that control the client's periodic requests.
         let number = self.shared.lock().add_client(driver.idling(), lifecycle.name.clone());
         let fault_state = Mutex::default();
         let peer = link::Peer {
             number,
             is_fault_exempt: self.is_fault_exempt,
-            idling: driver.idling(),
+            hooks: driver.idling(),
             lifecycle,
             fault_state,
         };

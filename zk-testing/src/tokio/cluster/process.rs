@@ -54,7 +54,7 @@ impl Cluster {
                 let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
                 let _exit = ExitGuard(&lifecycle);
                 let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
-                let until_crash = lifecycle.run_unless_halted(running, Duration::ZERO);
+                let until_crash = lifecycle.run_while_alive(running, Duration::ZERO);
                 if let Some(output) = PROCESS.scope(lifecycle.clone(), until_crash).await {
                     return output;
                 }
@@ -73,7 +73,7 @@ impl Cluster {
         let Some(lifecycle) = self.lifecycle() else { return self.runtime.spawn(task) };
         self.runtime.spawn(PROCESS.scope(lifecycle.clone(), async move {
             // If the process ends first, there is no output, so the `JoinHandle` never resolves.
-            let Some(output) = lifecycle.run_unless_halted(task, Duration::ZERO).await else { return pending().await };
+            let Some(output) = lifecycle.run_while_alive(task, Duration::ZERO).await else { return pending().await };
             output
         }))
     }
@@ -104,8 +104,8 @@ impl Lifecycle {
     pub(super) fn pause(&self, time: Duration) {
         let mut state = self.state();
         state.paused_until = Some(Instant::now() + time);
-        // The cluster keeps the session of an idle client alive while its driver sleeps. Waking the
-        // driver ends that, so that the session can expire during the pause.
+        // An idle driver skips its heartbeats, and its session cannot expire meanwhile. Waking it
+        // ends the skipping (see `io::drive`), so that the session can expire during the pause.
         state.tasks.iter().for_each(Waker::wake_by_ref);
     }
 
@@ -121,10 +121,11 @@ impl Lifecycle {
         state.has_ended || state.paused_until.is_some_and(|end| Instant::now() < end)
     }
 
-    /// Polls the future of a task, except in a pause and for `resume_delay` after it. Returns
-    /// `None` when the process ends first. Only client drivers pass a nonzero `resume_delay`, so
-    /// that after a pause the program's tasks run first, and act on what they knew before it.
-    pub(super) async fn run_unless_halted<F: Future>(&self, future: F, resume_delay: Duration) -> Option<F::Output> {
+    /// Runs the future of a task. Returns `None` if the process ends first.
+    ///
+    /// The future is not polled during a pause, nor for `resume_delay` after it. Only drivers have
+    /// such a delay, so that the program's tasks first act on what they knew before the pause.
+    pub(super) async fn run_while_alive<F: Future>(&self, future: F, resume_delay: Duration) -> Option<F::Output> {
         let mut future = pin!(future);
         let mut pause = pin!(sleep_until(Instant::now()));
         let mut is_registered = false;
@@ -138,10 +139,10 @@ impl Lifecycle {
                 is_registered = true;
                 state.tasks.push(cx.waker().clone());
             }
-            let end = state.paused_until.map(|end| end + resume_delay);
+            let resume_at = state.paused_until.map(|end| end + resume_delay);
             drop(state);
-            if let Some(end) = end.filter(|end| Instant::now() < *end) {
-                pause.as_mut().reset(end);
+            if let Some(resume_at) = resume_at.filter(|at| Instant::now() < *at) {
+                pause.as_mut().reset(resume_at);
                 ready!(pause.as_mut().poll(cx));
             }
             future.as_mut().poll(cx).map(Some)

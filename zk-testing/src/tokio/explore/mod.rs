@@ -33,9 +33,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// The maximum number of points, such as requests, at which a fault can be injected in the first
-/// run. Exploring more would take days. For later runs, the limit grows by twice the number of
-/// steps that the first run has recorded.
+/// The first run's maximum number of points, such as requests, at which a fault can be injected.
+/// Exploring more would take days. [`Explorer::time_limit`] lists all limits.
 const FAULT_POINT_LIMIT: usize = 8_000;
 
 /// How much CPU time a run may use without sending a request.
@@ -223,18 +222,24 @@ impl Explorer {
         self
     }
 
-    /// Sets the virtual time within which each run must end. By default the first run has 25 hours,
-    /// and the others an hour more than twice what the first took.
+    /// Sets the virtual time within which each run must end, and relaxes the other limits of a run.
     ///
-    /// The length of a run is limited too. The first run may have 8,000 requests and watch events
-    /// at which faults can be injected. Later runs may have 8,000 plus twice as many as the first.
-    /// Repeated reads do not count while a fault lasts. Calling this method lifts these limits, but
-    /// no run ever has more than 100,000 steps (lines of its report).
+    /// | limit | by default | after this call |
+    /// |---|---|---|
+    /// | virtual time of the first run | 25 hours | `limit` |
+    /// | virtual time of a later run | an hour plus twice the first run's | `limit` |
+    /// | fault points of the first run | 8,000 | lifted |
+    /// | fault points of a later run | 8,000 plus twice the first run's steps | lifted |
+    /// | steps | 100,000 | 100,000 |
+    /// | processor time without a request (measured on Linux only) | 30 s | 300 s |
+    /// | real time without a request | 10 minutes | 100 minutes |
     ///
-    /// A run that sends no request for 3 s of real time is reported on stderr, and continues. It
-    /// fails after 30 s of processor time without a request (measured on Linux only), or 10 minutes
-    /// of real time. If it never yields, **the process exits** after twice that time. Calling this
-    /// method makes the 30 s and the 10 minutes ten times as long.
+    /// A *step* is a line of the run's report. A *fault point* is a step at which a fault can be
+    /// injected, such as a request or a watch event. While a fault lasts, repeated reads do not
+    /// count as fault points.
+    ///
+    /// A run that sends no request for 3 s of real time is reported on stderr, and continues. If it
+    /// never yields, **the process exits** after twice the time in either of the last two rows.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -307,8 +312,7 @@ impl Explorer {
             watchdog: Watchdog::start(if self.time_limit.is_some() { LONG_STALL_LIMIT } else { STALL_LIMIT }),
             fault_point_limit: if self.time_limit.is_some() { STEP_LIMIT } else { FAULT_POINT_LIMIT },
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
-            // So far, only the first run is planned.
-            total: 1,
+            planned_runs: 1,
             summary: Summary::default(),
         };
         match only {
@@ -354,15 +358,15 @@ struct Exploration<'a, 'f> {
     watchdog: Watchdog,
     fault_point_limit: usize,
     time_limit: Duration,
-    /// The number of runs planned so far. Pairs are added when all single faults have run.
-    total: usize,
+    /// Begins with the first run alone. Pairs are added when all single faults have run.
+    planned_runs: usize,
     summary: Summary,
 }
 
 impl Exploration<'_, '_> {
     fn run_only(&mut self, plan: FaultPlan) -> Result<(), Failure> {
         let run = self.perform(plan, Panics::Print);
-        let report = Report { run: &run, number: 1, total: 1, shows_all_steps: true };
+        let report = Report { run: &run, number: 1, planned_runs: 1, shows_all_steps: true };
         if let Some(cause) = &run.cause {
             return Err(report.failed(cause, None));
         }
@@ -392,7 +396,7 @@ impl Exploration<'_, '_> {
         // The run without faults is repeated at the end, to check that the test is repeatable. With
         // a budget of two runs, the second is better spent on a fault.
         let repeats_first_run = self.options.budget.is_none_or(|budget| budget > 2);
-        self.total += usize::from(repeats_first_run);
+        self.planned_runs += usize::from(repeats_first_run);
         let single_fault_runs = self.run_single_faults(&fault_free)?;
         // Pairs: add a second fault to each single-fault run. The list is empty without `pairs()`.
         for (baseline, injection) in self.sample_next_faults(&single_fault_runs) {
@@ -420,8 +424,8 @@ impl Exploration<'_, '_> {
     /// Chooses faults to add to runs that have passed, and charges a run for each to the budget.
     fn sample_next_faults<'b>(&mut self, baselines: &'b [Baseline]) -> Vec<(&'b Baseline, Injection)> {
         let mut candidates: usize = baselines.iter().map(|baseline| baseline.next_faults.len()).sum();
-        let mut wanted = self.options.budget.map_or(candidates, |budget| candidates.min(budget - self.total));
-        self.total += wanted;
+        let mut wanted = self.options.budget.map_or(candidates, |budget| candidates.min(budget - self.planned_runs));
+        self.planned_runs += wanted;
         self.summary.skipped += candidates - wanted;
         let mut rng = Rng::new(0);
         let mut sample = Vec::new();
@@ -449,7 +453,8 @@ impl Exploration<'_, '_> {
     fn run_and_check(&mut self, plan: FaultPlan, baseline: Option<&Baseline>) -> Result<Run, Failure> {
         let run = self.perform(plan, Panics::OnlyRecord);
         let difference = baseline.and_then(|baseline| baseline.difference(&run));
-        let report = Report { run: &run, number: self.summary.runs, total: self.total, shows_all_steps: false };
+        let report =
+            Report { run: &run, number: self.summary.runs, planned_runs: self.planned_runs, shows_all_steps: false };
         if let Some(cause) = &run.cause {
             return Err(report.failed(cause, difference.as_ref()));
         }

@@ -93,14 +93,14 @@ impl Error for Failure {}
 pub(super) struct Report<'a> {
     pub(super) run: &'a Run,
     pub(super) number: usize,
-    pub(super) total: usize,
+    pub(super) planned_runs: usize,
     pub(super) shows_all_steps: bool,
 }
 
 impl Report<'_> {
     /// Reports a failed run. `difference` is where it deviated from an earlier run, if it did.
     pub(super) fn failed(&self, cause: &FailureCause, difference: Option<&Difference>) -> Failure {
-        let heading = format!("failed in run {} of {}", self.number, self.total);
+        let heading = format!("failed in run {} of {}", self.number, self.planned_runs);
         let mut lines = vec![match self.run.unreached_fault() {
             None => format!("{heading}: {}", self.faults()),
             Some(missed) => format!("{heading}, before its fault at {}", self.describe_point(missed.point)),
@@ -132,15 +132,21 @@ impl Report<'_> {
                     .to_owned(),
             );
         }
-        // A task that outlives its halted process can fail the test. Mention that, unless an early
-        // check is the likelier cause. A panic in a task points to the task, not to such a check.
-        let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
-        let may_have_checked_too_early = unrecovered_fault.is_some() && !has_task_panicked;
-        let has_halted_process = injections.iter().any(|injection| self.halts_process(injection));
-        if has_halted_process && !may_have_checked_too_early {
-            lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
-        }
+        lines.extend(self.outliving_task_hint(cause, unrecovered_fault));
         lines
+    }
+
+    /// Returns a hint if a task may have failed the test because it did not stop with its process.
+    fn outliving_task_hint(&self, cause: &FailureCause, unrecovered_fault: Option<LastingFault>) -> Option<String> {
+        // If the client had not recovered yet, it is likelier that the test checked its result too
+        // early. But a panic in a task points to that task.
+        let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
+        if unrecovered_fault.is_some() && !has_task_panicked {
+            return None;
+        }
+        let has_halted_process = self.run.plan.injections.iter().any(|injection| self.halts_process(injection));
+        has_halted_process
+            .then(|| "tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned())
     }
 
     fn halts_process(&self, injection: &Injection) -> bool {
@@ -170,7 +176,7 @@ impl Report<'_> {
             if self.run.plan.injections.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
             "run {} of {} differs from {earlier}, so the test is not repeatable",
-            self.number, self.total
+            self.number, self.planned_runs
         )];
         lines.extend(describe_difference(difference));
         lines.extend(

@@ -90,7 +90,7 @@ struct StallDetector {
 #[derive(Default)]
 struct Stall {
     recording: Weak<Recording>,
-    step_count: u64,
+    activity_count: u64,
     cpu_time_at_start: Duration,
     real_time: Duration,
     has_warned: bool,
@@ -109,13 +109,13 @@ impl StallDetector {
     /// Checks the current run for progress. Must be called every `CHECK_INTERVAL`.
     fn check(&mut self, recording: &Arc<Recording>) {
         let is_same_run = self.stall.recording.ptr_eq(&Arc::downgrade(recording));
-        if is_same_run && recording.step_count() == self.stall.step_count {
+        if is_same_run && recording.activity_count() == self.stall.activity_count {
             self.stall.real_time += CHECK_INTERVAL;
             self.escalate(recording);
         } else {
             self.stall = Stall {
                 recording: Arc::downgrade(recording),
-                step_count: recording.step_count(),
+                activity_count: recording.activity_count(),
                 cpu_time_at_start: self.thread_cpu_time(),
                 real_time: Duration::ZERO,
                 has_warned: false,
@@ -166,7 +166,7 @@ fn read_cpu_time(thread_directory: &Path) -> Option<Duration> {
 fn print_report(recording: &Recording, stalled: Duration, consequence: &str) {
     // This report shows neither the virtual time nor the run's number, so those are placeholders.
     let run = Run::new(recording, recording.copy_steps(), Duration::ZERO);
-    let report = Report { run: &run, number: 1, total: 1, shows_all_steps: false }.stalled(stalled, consequence);
+    let report = Report { run: &run, number: 1, planned_runs: 1, shows_all_steps: false }.stalled(stalled, consequence);
     // `eprintln!` would be captured until the test ends.
     _ = writeln!(io::stderr(), "{report}");
 }

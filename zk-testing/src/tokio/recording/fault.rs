@@ -226,6 +226,12 @@ impl Injection {
         }
     }
 
+    /// Returns whether the request reaches the server late. The other variant of `Slow` delays only
+    /// the reply.
+    pub(crate) fn delays_request(self) -> bool {
+        self.fault == Fault::Slow && self.variant == Variant::Basic
+    }
+
     /// Returns whether the request still reaches the server, without a delay, despite this fault. A
     /// throttled request does, because the server itself refuses it.
     pub(crate) fn forwards_request(self) -> bool {

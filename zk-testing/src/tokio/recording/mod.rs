@@ -102,8 +102,9 @@ pub(super) struct Recording {
     /// Outside the mutex, because the panic hook sets it, and a thread may panic with `log` locked.
     cause: OnceLock<FailureCause>,
     failed: Notify,
-    /// Outside the mutex, so that the watchdog can read it without locking `log`.
-    step_count: AtomicU64,
+    /// Counts all steps, even those after a failure, which are not recorded. Outside the mutex, so
+    /// that the watchdog can read it without locking `log`.
+    activity_count: AtomicU64,
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
 }
@@ -114,10 +115,10 @@ struct Log {
     steps: Vec<Step>,
     /// The number of fault points that count toward `Recording::fault_point_limit`.
     counted_points: usize,
-    /// A generous bound on when clients have recovered from all faults so far. Until then, polling
-    /// does not count toward `fault_point_limit`.
-    recovery_deadline: Duration,
-    /// Used only to tell whether the test ended before a client had recovered.
+    /// Until then, polling does not count toward `fault_point_limit`. It is a generous bound on
+    /// when clients have recovered from all faults so far.
+    polling_allowed_until: Duration,
+    /// For a report's advice, if the test failed before a client had recovered. Affects no limit.
     lasting: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
     process_names: Vec<String>,
@@ -130,14 +131,22 @@ impl Log {
     }
 }
 
+#[derive(Clone, Copy, Default)]
+enum Activity {
+    /// The client has sent no request yet, or its current idle period is already a fault point.
+    #[default]
+    Idle,
+    /// The next later heartbeat begins an idle period.
+    Active { last_request: Duration },
+}
+
 #[derive(Default)]
 struct ClientLog {
     process: Option<String>,
     /// The fault points so far, by their kind.
     point_counts: [usize; PointKind::ALL.len()],
     has_connected: bool,
-    /// The time of the last request. It is cleared when a later heartbeat begins an idle period.
-    last_request: Option<Duration>,
+    activity: Activity,
 }
 
 impl ClientLog {
@@ -169,7 +178,7 @@ impl Recording {
             prints_panics,
             cause: OnceLock::new(),
             failed: Notify::new(),
-            step_count: AtomicU64::new(0),
+            activity_count: AtomicU64::new(0),
             origin: OnceLock::new(),
             log: Mutex::default(),
         })
@@ -210,8 +219,8 @@ impl Recording {
     }
 
     /// The watchdog polls this count to detect a stalled run.
-    pub(super) fn step_count(&self) -> u64 {
-        self.step_count.load(Ordering::Relaxed)
+    pub(super) fn activity_count(&self) -> u64 {
+        self.activity_count.load(Ordering::Relaxed)
     }
 
     pub(super) fn take_steps(&self) -> Vec<Step> {
@@ -222,14 +231,14 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Accounts for a fault that begins now, and from which clients recover within `time`. If an
-    /// earlier fault has not healed yet, the two times add up.
-    pub(super) fn extend_recovery_deadline(&self, time: Duration) {
+    /// Exempts polling from the fault point limit for `time`, within which clients recover from a
+    /// fault that begins now. If an earlier fault has not healed yet, the two times add up.
+    pub(super) fn allow_polling(&self, time: Duration) {
         let mut log = self.log();
-        log.recovery_deadline = log.recovery_deadline.max(self.elapsed()) + time;
+        log.polling_allowed_until = log.polling_allowed_until.max(self.elapsed()) + time;
     }
 
-    /// Records a fault that begins now, and how long its client needs after it.
+    /// Records for the report a fault that begins now, and how long its client needs after it.
     pub(super) fn add_lasting_fault(&self, fault: Fault, duration: Duration, recovery: Duration) {
         let ends = self.elapsed() + duration;
         self.log().lasting.push(LastingFault { fault, ends, recovered: ends + recovery });
@@ -308,7 +317,7 @@ impl Recording {
         // it, for example while setting up logging.
         panics::install_hook();
         let mut log = self.log();
-        let last_request = &mut log.client_mut(client).last_request;
+        let activity = &mut log.client_mut(client).activity;
         let (kind, description) = match op {
             // Authentication normally belongs to the handshake, and has no fault points of its own.
             OpCode::Auth | OpCode::Sasl => return None,
@@ -316,15 +325,16 @@ impl Recording {
                 // Each idle period is one fault point, at its first heartbeat. A heartbeat at the
                 // same virtual instant as the last request does not count: the client has not been
                 // idle yet.
-                let begins_idle_period = last_request.is_some_and(|at| at < self.elapsed());
+                let begins_idle_period =
+                    matches!(*activity, Activity::Active { last_request } if last_request < self.elapsed());
                 if !begins_idle_period {
                     return None;
                 }
-                *last_request = None;
+                *activity = Activity::Idle;
                 (PointKind::Idle, Description::of("idle"))
             }
             _ => {
-                *last_request = Some(self.elapsed());
+                *activity = Activity::Active { last_request: self.elapsed() };
                 (PointKind::Request, describe::request(op, body))
             }
         };
@@ -333,7 +343,7 @@ impl Recording {
 
     /// Returns whether the next heartbeat of a client is a fault point.
     pub(super) fn wants_next_heartbeat(&self, client: usize) -> bool {
-        self.log().client_mut(client).last_request.is_some()
+        matches!(self.log().client_mut(client).activity, Activity::Active { .. })
     }
 
     /// Records a watch event. Returns its fault.
@@ -390,7 +400,7 @@ impl Recording {
     /// Later runs do not need the second exception. `explore` raises their limit by twice the first
     /// run's steps, which leaves room for those requests.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
-        let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.recovery_deadline;
+        let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.polling_allowed_until;
         // `explore` begins with a run without faults.
         let is_first_run = self.plan.injections.is_empty();
         let is_test_setup = context.is_fault_exempt && is_first_run;
@@ -408,7 +418,7 @@ impl Recording {
 
     /// Appends a step, unless the run has failed or now exceeds a limit.
     fn push(&self, log: &mut Log, step: Step) -> Option<StepId> {
-        self.step_count.fetch_add(1, Ordering::Relaxed);
+        self.activity_count.fetch_add(1, Ordering::Relaxed);
         if log.steps.len() == STEP_LIMIT {
             self.fail(FailureCause::StepLimit(STEP_LIMIT));
         } else if log.counted_points > self.fault_point_limit {

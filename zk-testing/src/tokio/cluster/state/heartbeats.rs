@@ -2,6 +2,8 @@
 //!
 //! The client sleeps, and the server keeps its session alive. When heartbeats resume, both sides
 //! update their counters and timers as if the skipped ones had been sent.
+//!
+//! The session cannot expire meanwhile, so heartbeats must resume before a client is disconnected.
 
 use std::sync::Arc;
 
@@ -23,6 +25,9 @@ pub(in crate::tokio::cluster) enum Heartbeats {
 
 impl ClusterState {
     /// Lets an idle client skip its heartbeats, if the server would answer them at once.
+    ///
+    /// Three parties must know: the client's driver (through `peer.hooks`), the server, and the
+    /// cluster's own record (`client`).
     pub(in crate::tokio::cluster) fn try_skip_heartbeats(
         &mut self,
         peer: &Peer,
@@ -39,10 +44,10 @@ impl ClusterState {
             return Heartbeats::Required;
         }
 
-        // Ask the client first, which refuses if it is busy. If the server then refuses, undo that.
-        let Some(next_other_timer) = peer.idling.skip_heartbeats(clock) else { return Heartbeats::Required };
+        // Ask the driver first, which refuses if it is busy. If the server then refuses, undo that.
+        let Some(next_other_timer) = peer.hooks.skip_heartbeats(clock) else { return Heartbeats::Required };
         if !self.server.skip_heartbeats(client.connection) {
-            peer.idling.resume_heartbeats(self.clock.now());
+            peer.hooks.resume_heartbeats(self.clock.now());
             return Heartbeats::Required;
         }
         client.is_skipping_heartbeats = true;
@@ -54,7 +59,7 @@ impl ClusterState {
     pub(in crate::tokio::cluster) fn resume_heartbeats(&mut self, client: usize) {
         let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
         let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
-        client.resume_heartbeats(&mut self.server, link, self.clock.now());
+        client.stop_skipping(&mut self.server, link, self.clock.now());
     }
 
     /// Wakes all clients to send heartbeats, because the server may stop answering them.
@@ -64,7 +69,7 @@ impl ClusterState {
             if let Some(link) = &mut link {
                 link.wake_reader();
             }
-            client.resume_heartbeats(&mut self.server, link, now);
+            client.stop_skipping(&mut self.server, link, now);
         }
     }
 
@@ -75,18 +80,18 @@ impl ClusterState {
         let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };
         if client.is_skipping_heartbeats {
             link.wake_reader();
-            client.resume_heartbeats(&mut self.server, Some(link), now);
+            client.stop_skipping(&mut self.server, Some(link), now);
         }
     }
 }
 
 impl Client {
-    fn resume_heartbeats(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
+    fn stop_skipping(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
         self.is_skipping_heartbeats = false;
-        let (skipped_count, last_sent) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
+        let (skipped_count, last_sent) = self.peer.hooks.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
-            // Faults measure the server's silence from this time, so skipped replies must count.
+            // Skipped heartbeats count as answered. Otherwise a fault would see a long silence.
             link.last_received = link.last_received.max(last_sent);
         }
     }

@@ -1,15 +1,18 @@
 //! The state of a [`Cluster`](super::Cluster): the in-memory server and its connections. Clients,
 //! the cluster's methods and a timer task share it.
 //!
-//! The server has no task of its own for requests. A client's write runs it, and leaves the replies
-//! and events in the connections' [`Link`]s.
+//! The server has no task of its own for requests. A client's write runs it:
+//!
+//! 1. `feed_server` passes the connection's input to the server.
+//! 2. `finish_turn` follows whatever has run the server. It calls `send_and_close_if_ended` for
+//!    each connection with output, and then sees to the timer.
+//! 3. `send_and_close_if_ended` leaves the replies and events in the connection's [`Link`].
 //!
 //! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
 //! that injects them.
 //!
-//! So that virtual time passes quickly, idle clients skip their `heartbeats`, and the server keeps
-//! their sessions alive. Such a session cannot expire, so heartbeats must resume before a client is
-//! disconnected.
+//! Idle clients skip their heartbeats, so that virtual time passes quickly. The methods for that
+//! are in [`heartbeats`].
 
 mod heartbeats;
 mod shared;
@@ -61,15 +64,17 @@ pub(super) struct ClusterState {
     /// When the timer task wakes by itself.
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Recipes periodically recheck their nodes, in case the server has withheld a watch event
-    /// because of an ACL. `add_client` suspends a client's rechecks, and stores its handle here.
-    /// `flush` resumes them all once the server may withhold events.
-    suspended_rechecks: Vec<Idling>,
+    /// Handles of the clients whose rechecks are on hold. A *recheck* is a recipe's periodic read,
+    /// which finds a change whose watch event the server has withheld because of an ACL. None is
+    /// needed until the server may withhold events.
+    rechecks_on_hold: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
 }
 
+/// The cluster's record of a connected client.
 struct Client {
+    /// The part that the client's driver shares.
     peer: Arc<Peer>,
     /// The client's newest connection.
     connection: ConnectionId,
@@ -125,7 +130,7 @@ impl ClusterState {
             timer_task: None,
             timer_deadline: None,
             recording,
-            suspended_rechecks: Vec::new(),
+            rechecks_on_hold: Vec::new(),
             client_count: 0,
             last_seed: 0,
         }
@@ -142,9 +147,9 @@ impl ClusterState {
 
     /// Registers a client, and returns its number. Under `explore`, the recording assigns the
     /// number, so that it is unique among all clusters of the test.
-    pub(super) fn add_client(&mut self, idling: Idling, process: Option<String>) -> usize {
-        idling.hold_rechecks(true);
-        self.suspended_rechecks.push(idling);
+    pub(super) fn add_client(&mut self, hooks: Idling, process: Option<String>) -> usize {
+        hooks.hold_rechecks(true);
+        self.rechecks_on_hold.push(hooks);
         self.client_count += 1;
         self.recording.as_ref().map_or(self.client_count, |recording| recording.add_client(process))
     }
@@ -165,7 +170,7 @@ impl ClusterState {
         let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone(), id));
         self.connections.insert(id, Connection { link: Link::default(), tap });
         self.clients.insert(peer.number, Client { peer: peer.clone(), connection: id, is_skipping_heartbeats: false });
-        self.flush(now);
+        self.finish_turn(now);
         Ok(id)
     }
 
@@ -179,7 +184,7 @@ impl ClusterState {
         let connection = self.connections.get_mut(&id).ok_or(io::ErrorKind::BrokenPipe)?;
         let count = connection.link.write(chunks, now)?;
         self.handle_server_timeouts(now);
-        self.serve(id, now);
+        self.feed_server(id, now);
         Ok(count)
     }
 
@@ -193,8 +198,8 @@ impl ClusterState {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.link.is_closed_by_client = true;
         if !self.is_paused || connection.link.is_closed_by_server {
-            self.close(id);
-            self.flush(self.now());
+            self.close_server_side(id);
+            self.finish_turn(self.now());
         }
     }
 
@@ -205,10 +210,10 @@ impl ClusterState {
         let now = self.now();
         self.handle_server_timeouts(now);
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
-            self.transmit(id, now);
-            self.serve(id, now);
+            self.send_and_close_if_ended(id, now);
+            self.feed_server(id, now);
             if self.connections.get(&id).is_some_and(|connection| connection.link.is_closed_by_client) {
-                self.close(id);
+                self.close_server_side(id);
             }
         }
     }
@@ -223,15 +228,19 @@ impl ClusterState {
         }
     }
 
-    /// Sends the server's output. Then enables rechecks if they have become necessary, and wakes
-    /// the timer task if it would sleep past the next deadline.
-    pub(super) fn flush(&mut self, now: Instant) {
+    /// Acts on all that the server has done. Call it after each input, timeout or other change.
+    pub(super) fn finish_turn(&mut self, now: Instant) {
         while let Some(id) = self.server.poll_ready() {
-            self.transmit(id, now);
+            self.send_and_close_if_ended(id, now);
         }
         if self.server.may_withhold_events() {
-            self.suspended_rechecks.drain(..).for_each(|client| client.hold_rechecks(false));
+            self.rechecks_on_hold.drain(..).for_each(|hooks| hooks.hold_rechecks(false));
         }
+        self.reschedule_timer_task();
+    }
+
+    /// Wakes the timer task if it would sleep past the next deadline.
+    fn reschedule_timer_task(&mut self) {
         let Some(deadline) = self.deadline() else { return };
         let wakes_in_time = self.timer_deadline.is_some_and(|timer_deadline| timer_deadline <= deadline);
         if !wakes_in_time {
@@ -241,7 +250,7 @@ impl ClusterState {
 
     /// Handles the timeouts and delayed bytes that are due. Returns when to call this again.
     fn handle_timer(&mut self, waker: &Waker) -> Option<Instant> {
-        // The timer task is the caller. Remove its waker for now, so that `flush` does not wake it.
+        // The timer task is the caller. Without its waker, `finish_turn` cannot wake it again.
         self.timer_task = None;
         let now = self.now();
         self.handle_server_timeouts(now);
@@ -253,9 +262,9 @@ impl ClusterState {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.link.wake_reader();
             }
-            self.serve(id, now);
+            self.feed_server(id, now);
         }
-        self.flush(now);
+        self.finish_turn(now);
         self.timer_task = Some(waker.clone());
         self.timer_deadline = self.deadline();
         self.timer_deadline
@@ -275,7 +284,7 @@ impl ClusterState {
     }
 
     /// Passes a connection's input to the server.
-    fn serve(&mut self, id: ConnectionId, now: Instant) {
+    fn feed_server(&mut self, id: ConnectionId, now: Instant) {
         while !self.is_paused {
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let made_progress = connection.forward_input(id, &mut self.server, now);
@@ -283,12 +292,12 @@ impl ClusterState {
             if let Some(due) = connection.slow_request_due() {
                 self.delayed.insert((due, id));
             }
-            // If a fault dropped the request, the server has no output, and `flush` would skip this
-            // connection. `transmit` must still close it.
+            // If a fault dropped the request, the server has no output, so `finish_turn` would not
+            // close this connection.
             if connection.is_cut_by_fault() {
-                self.transmit(id, now);
+                self.send_and_close_if_ended(id, now);
             }
-            self.flush(now);
+            self.finish_turn(now);
             if is_done {
                 return;
             }
@@ -296,9 +305,7 @@ impl ClusterState {
     }
 
     /// Moves the server's output for a connection to its link, and closes it if it has ended.
-    fn transmit(&mut self, id: ConnectionId, now: Instant) {
-        // The tap may inject a fault that has to expire the session. A session cannot expire while
-        // its client skips heartbeats.
+    fn send_and_close_if_ended(&mut self, id: ConnectionId, now: Instant) {
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
@@ -314,11 +321,11 @@ impl ClusterState {
                 self.delayed.insert((due, id));
             }
         }
-        self.close_if_wanted(id, now);
+        self.close_if_ended(id, now);
     }
 
-    /// Closes a connection if a fault has cut it, or the server wants that.
-    fn close_if_wanted(&mut self, id: ConnectionId, now: Instant) {
+    /// A connection has ended if a fault has cut it, or the server wants to close it.
+    fn close_if_ended(&mut self, id: ConnectionId, now: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let is_cut = connection.is_cut_by_fault();
         if !is_cut && !self.server.wants_close(id) {
@@ -331,7 +338,7 @@ impl ClusterState {
         }
         // `Fault::Outage` begins on this connection, and then disconnects the other clients.
         let outage_until = connection.tap.as_mut().and_then(|tap| tap.outage_until.take());
-        self.close(id);
+        self.close_server_side(id);
         if let Some(until) = outage_until {
             self.begin_outage(until, now);
         }
@@ -346,8 +353,8 @@ impl ClusterState {
         }
     }
 
-    /// Ends the server's side of a connection, and forgets it once the client has ended its own.
-    fn close(&mut self, id: ConnectionId) {
+    /// Also forgets the connection, if the client has closed its side already.
+    fn close_server_side(&mut self, id: ConnectionId) {
         self.server.handle_disconnected(id);
         let Some(Connection { link, .. }) = self.connections.get_mut(&id) else { return };
         link.is_closed_by_server = true;

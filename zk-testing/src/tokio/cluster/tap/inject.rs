@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use zk_proto::{Instant, SessionId};
 
-use super::{GrantedSession, Tap};
+use super::{GrantedSession, Tap, recent_changes};
 use crate::{
     server::Server,
     tokio::{
@@ -46,9 +46,7 @@ impl Tap {
     ) {
         let zxid_before = server.zxid();
         self.inject(injection, server, link, now);
-        // `Slow` has two variants: `Basic` delays the request, and `AfterRequest` only its reply.
-        let begins_before_request = injection.variant == Variant::Basic;
-        if injection.fault == Fault::Slow && begins_before_request {
+        if injection.delays_request() {
             self.slow_request = Some((link.slow_until, frame));
         } else if injection.forwards_request() {
             server.handle_input(self.id, &mut frame, now);
@@ -63,17 +61,18 @@ impl Tap {
     /// Starts a fault, either at a request or at a frame from the server.
     pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let fault = injection.fault;
-        let GrantedSession { id: session, timeout } = match self.granted {
-            Some(granted) if fault != Fault::Outage => granted,
-            // `Fault::Outage` affects all clients. It is also the only fault that is injected
-            // before a client has a session, so `None` implies it.
-            _ => return self.begin_outage(server, now),
+        let Some(GrantedSession { id: session, timeout }) = self.granted else {
+            // No other fault is injected before a client has a session.
+            return self.begin_outage(server, now);
         };
+        if fault == Fault::Outage {
+            return self.begin_outage(server, now);
+        }
         let tick = server.options().tick_time;
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
         let silence = now.saturating_since(link.last_received);
-        self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
+        self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
         self.record_duration(fault, timeout, tick, silence);
 
         match fault {
@@ -87,8 +86,9 @@ impl Tap {
             Fault::Slow => link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => self.hide_unseen_changes(injection.variant, session, server),
             // `inject_at_request` then drops the request for `Cut`, and forwards it for `Lost` and
-            // `LateCommit`. `Outage` never gets here: it has returned through `begin_outage`.
-            Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => self.is_cut = true,
+            // `LateCommit`.
+            Fault::Cut | Fault::Lost | Fault::LateCommit => self.is_cut = true,
+            Fault::Outage => unreachable!("an outage has begun above"),
             Fault::Expired => self.cut_off_client(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
                 self.cut_off_client(Outage { until: now + timeout * ISOLATION_IN_TIMEOUTS, is_silent: true });
@@ -121,8 +121,7 @@ impl Tap {
     /// seen, because ZooKeeper never takes a session back to an older state.
     fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
         let last_seen = self.peer.fault_state().last_seen_zxid;
-        // `news` lists the changes since a zxid, newest first.
-        let second_newest = server.news(last_seen).nth(1).unwrap_or(last_seen);
+        let second_newest = recent_changes(server, last_seen).nth(1).unwrap_or(last_seen);
         let visible_zxid = if variant == Variant::OneChangeBehind { second_newest } else { last_seen };
         server.fall_behind(session, visible_zxid);
     }
@@ -131,7 +130,7 @@ impl Tap {
     /// sessions.
     fn begin_outage(&mut self, server: &Server, now: Instant) {
         let timeout = self.longest_session_timeout(server);
-        self.recording.extend_recovery_deadline(timeout * RECOVERY_IN_TIMEOUTS);
+        self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
         self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
         self.outage_until = Some(now + timeout * PAUSE_IN_TIMEOUTS);
         self.is_cut = true;

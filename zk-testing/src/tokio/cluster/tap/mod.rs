@@ -4,7 +4,14 @@
 //! Suppose that a run is to lose the reply to a client's third request. The connection's [`Tap`]
 //! reports each request to the run's [`Recording`]. For the third, the recording returns
 //! `Fault::Lost`. The tap then forwards the request, but cuts the connection before the reply.
-//! [`inject`] implements each fault.
+//!
+//! [`inject`] starts each fault. Two faults also need this file:
+//!
+//! * `Fault::Lagging` answers reads from an older state, but never older than the client has seen.
+//!   So the tap tracks the client's `last_seen_zxid`.
+//! * `Fault::Leftover` tells a client that its session has expired, while the session's ephemeral
+//!   nodes remain. The tap makes the reconnect fail (`handle_connect_request`), and renews the old
+//!   session once the client has a new one (`handle_new_session`).
 
 mod inject;
 
@@ -77,9 +84,9 @@ pub(super) struct Tap {
 
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
-        // Some recipes send `exists` on a timer. On the wire, that looks like a request from the
-        // test. This test hook makes the client keep a list of them, for `detect_periodic`.
-        peer.idling.note_checks();
+        // Makes the client list its *checks*: the `exists` requests that recipes send on a timer.
+        // `detect_periodic` needs the list, because on the wire they look like any other `exists`.
+        peer.hooks.note_checks();
         Self {
             recording,
             peer,
@@ -123,7 +130,7 @@ impl Tap {
         }
         // A client may poll until a fault ends, for example with `exists` in a loop. The link then
         // delays its replies, so that far fewer requests have to be simulated.
-        let has_changed_nodes = count_changes(server, zxid_before, /* limit */ 1) > 0;
+        let has_changed_nodes = recent_changes(server, zxid_before).next().is_some();
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
@@ -191,7 +198,7 @@ impl Tap {
             is_repeated_read: is_repeated && !is_write,
             // `Fault::Lagging` hides either all changes that the client has not seen, or only the
             // newest. So it only matters whether there are none, one, or several.
-            unseen_changes: if can_read_stale_data { count_changes(server, last_seen, 2) } else { 0 },
+            unseen_changes: if can_read_stale_data { recent_changes(server, last_seen).take(2).count() } else { 0 },
             ..self.client_context(server)
         }
     }
@@ -244,11 +251,11 @@ impl Tap {
     /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
     /// recipe's periodic `exists`.
     ///
-    /// Call this only once per request, because it removes an `exists` from the client's list.
+    /// Call this only once per request, because it removes an `exists` from the list of checks.
     fn detect_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
         match op {
-            OpCode::Sync => self.peer.idling.is_holders_sync(xid),
-            OpCode::Exists => body.required_text().is_ok_and(|path| self.peer.idling.take_check(&path)),
+            OpCode::Sync => self.peer.hooks.is_holders_sync(xid),
+            OpCode::Exists => body.required_text().is_ok_and(|path| self.peer.hooks.take_check(&path)),
             _ => false,
         }
     }
@@ -299,10 +306,10 @@ impl Tap {
     }
 }
 
-/// Counts the changes to nodes after the transaction `since`, up to `limit`. `Server::news` lists
-/// only those that are recent enough for a lagging server to hide.
-fn count_changes(server: &Server, since: Zxid, limit: usize) -> usize {
-    server.news(since).take(limit).count()
+/// Returns the zxids of the node changes after `since`, newest first. It covers the last few
+/// seconds, which is all that a lagging server can hide. A change made just now is always included.
+fn recent_changes(server: &Server, since: Zxid) -> impl Iterator<Item = Zxid> {
+    server.news(since)
 }
 
 /// Removes the first frame with its length field, if it is complete.
