@@ -43,10 +43,10 @@ pub(super) struct Group {
 /// group_name: Layer needs [NeedOfAllScenarios] { scenario_name needs [FurtherNeed], }
 /// ```
 ///
-/// Each `needs` list is optional. The first token, `$dollar`, must be a literal `$`: the generated
-/// macro needs it to declare its own variables.
+/// Each `needs` list is optional. The first token, `$d`, must be a literal `$`: the generated macro
+/// needs it to declare its own variables.
 macro_rules! define_scenarios {
-    ($dollar:tt $(
+    ($d:tt $(
         $group:ident: $layer:ident $(needs [$($group_need:ident),+])? {
             $($name:ident $(needs [$($need:ident),+])?,)+
         }
@@ -70,8 +70,13 @@ macro_rules! define_scenarios {
         #[doc(hidden)]
         #[macro_export]
         macro_rules! conformance_groups {
-            ([$dollar($dollar callback:tt)+] $dollar arguments:tt) => {$(
-                $dollar($dollar callback)+! { $dollar arguments $group [$layer $($($group_need)+)?] { $($name [$($($need)+)?])+ } }
+            // With `$d` read as `$`, this is `([$($callback:tt)+] $arguments:tt)`.
+            ([$d($d callback:tt)+] $d arguments:tt) => {$(
+                $d($d callback)+! {
+                    $d arguments
+                    $group [$layer $($($group_need)+)?]
+                    { $($name [$($($need)+)?])+ }
+                }
             )+};
         }
     };

@@ -84,16 +84,23 @@ macro_rules! conformance_settings {
     )+};
 }
 
-/// Generates the tests of a group of scenarios in one setting.
+/// Generates the tests of a group of scenarios in one setting. An input looks like this:
+///
+/// ```text
+/// [run adapter, Memory] group_name [Recipe] { one_scenario [] another [Ensemble Tls] }
+/// ```
+///
+/// The list after a name holds its *needs*. A group's list also has its layer, here `Recipe`, which
+/// these macros treat as one more need.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_group {
-    ([$run:ident $adapter:expr, $setting:ident] $group:ident $group_items:tt { $($name:ident $needs:tt)+ }) => {
+    ([$run:ident $adapter:expr, $setting:ident] $group:ident $group_needs:tt { $($name:ident $needs:tt)+ }) => {
         mod $group {
             #[allow(unused_imports)]
             use super::*;
 
-            $($crate::conformance_if_for! { $setting $group_items $needs {
+            $($crate::conformance_if_for! { $setting $group_needs $needs {
                 #[test]
                 fn $name() {
                     let setting = $crate::conformance::Setting::$setting;
@@ -107,26 +114,26 @@ macro_rules! conformance_group {
 /// Expands to `$body` if a scenario runs in `$setting`, and to nothing otherwise.
 ///
 /// For example, `Memory [Recipe] [Ensemble] { … }` expands to nothing: the scenario needs an
-/// ensemble, and `Memory` has none. The first list describes the scenario's group, and the second
-/// the scenario itself. The macro joins them, checks the first item, and calls itself with the
-/// rest.
+/// ensemble, and `Memory` has none. The first list has the layer and needs of the scenario's group,
+/// and the second its own needs. The macro joins them, checks the first need, and calls itself with
+/// the rest.
 ///
 /// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_if_for {
     // Joins the group's list and the scenario's.
-    ($setting:ident [$($group_items:ident)*] [$($need:ident)*] $body:tt) => {
-        $crate::conformance_if_for! { $setting [$($group_items)* $($need)*] $body }
+    ($setting:ident [$($group_needs:ident)*] [$($need:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { $setting [$($group_needs)* $($need)*] $body }
     };
 
     // `MemoryByIo` runs exactly the scenarios that need a `Resolver`, whatever else they need.
     (MemoryByIo [Resolver $($rest:ident)*] { $($body:tt)* }) => { $($body)* };
     (MemoryByIo [] $body:tt) => {};
-    // In other settings, the scenario runs if no item has excluded it.
+    // In other settings, the scenario runs if no need has excluded it.
     ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 
-    // The items that exclude a scenario, by setting. Most are features that the setting lacks, but
+    // The needs that exclude a scenario, by setting. Most are features that the setting lacks, but
     // three only avoid repeating a scenario:
     //
     // * `InMemoryServer` runs only in `Memory`, although other settings are in memory too.
@@ -160,7 +167,7 @@ macro_rules! conformance_if_for {
     (Memory35 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory35 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory35 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (Memory35 [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
 
     (Memory34 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory34 [Ensemble $($rest:ident)*] $body:tt) => {};
@@ -168,7 +175,7 @@ macro_rules! conformance_if_for {
     (Memory34 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory34 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory34 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (Memory34 [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (Memory34 [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (Memory34 [StatInCreateReply $($rest:ident)*] $body:tt) => {};
@@ -181,7 +188,7 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Resolver $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [StatInCreateReply $($rest:ident)*] $body:tt) => {};
@@ -196,7 +203,7 @@ macro_rules! conformance_if_for {
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
 
-    // The first item does not exclude the scenario: checks the rest.
+    // The first need does not exclude the scenario: checks the rest.
     ($setting:ident [$need:ident $($rest:ident)*] $body:tt) => {
         $crate::conformance_if_for! { $setting [$($rest)*] $body }
     };

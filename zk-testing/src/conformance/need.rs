@@ -8,9 +8,8 @@ use crate::{ensemble, server::Version};
 pub(super) enum Need {
     /// `addWatch`. ClickHouse Keeper has it behind a flag.
     PersistentWatches,
-    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`. The last came only with
-    /// 3.7, so despite the name, the whole group requires 3.7.
-    ReadOpsSince36,
+    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`.
+    ReadOpsOf37,
     ContainersAndTtls,
     WatchRemoval,
     /// A `Stat` in the reply to a create. Without it the time of creation is unknown.
@@ -48,12 +47,12 @@ pub(super) enum Need {
     /// A connection that is fast enough for large amounts of data. Splitting the stream into many
     /// small writes slows it down.
     FastConnection,
-    /// Many seconds of processor time. The scenario runs only with a filter or
-    /// `--include-ignored`.
+    /// Many seconds of processor time. `Suite::runs_by_default` leaves the scenario out, so it runs
+    /// only with a filter or `--include-ignored`.
     OptInForCpuTime,
     /// Dedicated servers. Starting a real one takes seconds of processor time, so on real servers
-    /// the scenario runs only with a filter or `--include-ignored`. TLS, SASL, restarts and
-    /// failovers each have one scenario without this mark, so that they are always tested.
+    /// this acts like `OptInForCpuTime`. TLS, SASL, restarts and failovers each have one scenario
+    /// without this mark, so that they are always tested.
     OptInOnRealServers,
     /// Signals, `/proc`, or a listener that drops connection attempts when its queue is full.
     Linux,
@@ -92,7 +91,7 @@ impl Need {
         };
         let (is_unsupported, reason) = match self {
             Self::PersistentWatches => (minor_version < 6, "persistent watches came with 3.6"),
-            Self::ReadOpsSince36 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
+            Self::ReadOpsOf37 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
             Self::ContainersAndTtls => (minor_version < 5, "containers and nodes with a TTL came with 3.5"),
             Self::WatchRemoval => (minor_version < 5, "removing watches came with 3.5"),
             Self::StatInCreateReply => (minor_version < 5, "the Stat of a create came with 3.5"),

@@ -34,6 +34,7 @@ fn macros_and_suites_run_the_same_scenarios() {
         ($($setting:ident)+) => {$({
             let mut tests = BTreeSet::new();
             zk_testing::conformance_groups!([collect_for_setting] [tests $setting]);
+            // `conformance!` selects as `collect_for_setting` does, and `Suite` as `selected` does.
             assert_eq!(tests, conformance::selected(Setting::$setting), "{}", stringify!($setting));
         })+};
     }

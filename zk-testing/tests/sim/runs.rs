@@ -4,6 +4,9 @@
 //! A *workload* is what the simulated clients do: `Mixed`, for example, makes every kind of call. A
 //! run's [`Coverage`] counts what occurred, such as each kind of fault.
 //!
+//! In the workload `Load`, clients hold locks while they send bursts of requests. The seed
+//! determines the server's speed, and `Load` lowers its clients' limits for a slow server.
+//!
 //! `sized(20, 300)` is 300 if `ZK_TEST_FULL` is set, as in CI, and otherwise 20.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
@@ -221,8 +224,8 @@ fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'stati
     failures.map(|failure| failure.violation.check).collect()
 }
 
-/// In `Load`, clients hold locks while they send bursts of requests. The bursts must be large
-/// enough to need the in-flight limit, or `Load` would not detect a bug in that limit.
+/// The bursts must be large enough to need the in-flight limit, or `Load` would not detect a bug in
+/// that limit.
 #[test]
 fn the_load_workload_fails_without_an_in_flight_limit() {
     let unlimited = Reconfigured {
@@ -254,8 +257,7 @@ fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
 
 #[test]
 fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
-    // The seed determines the simulated server's speed, and `Load` lowers its clients' limits for a
-    // slow server. This undoes that, so holders must keep their locks with the defaults.
+    // Undoes any lowering of the limits, so holders must keep their locks with the defaults.
     let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
     for seed in [189, 729, 886] {
@@ -264,8 +266,7 @@ fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
     }
 }
 
-/// `Load` lowers its clients' limits when the simulated server is slow. If it did so in most runs,
-/// it would say little about the defaults.
+/// If `Load` lowered its clients' limits in most runs, it would say little about the defaults.
 #[test]
 fn most_runs_of_load_use_only_the_default_limits() {
     let mut config = Config::default();

@@ -43,13 +43,13 @@ impl Choose for Rng {
 }
 
 /// The parent of all quotas.
-pub(crate) const QUOTA: &str = "/zookeeper/quota";
+pub(crate) const QUOTA_DEFINITION_ROOT: &str = "/zookeeper/quota";
 
 /// The node with the configuration of an ensemble.
 pub(crate) const CONFIG: &str = "/zookeeper/config";
 
 /// A node with a quota.
-pub(crate) const WITH_QUOTA: &str = "/q";
+pub(crate) const QUOTA_TARGET: &str = "/q";
 
 /// Valid paths. In this list and the others, a repeated item is drawn more often.
 const USUAL_PATHS: [&str; 22] = [
@@ -90,7 +90,7 @@ const STRANGE_PATHS: [&str; 24] = [
     "/a/\u{fff0}",
     "/zookeeper",
     CONFIG,
-    QUOTA,
+    QUOTA_DEFINITION_ROOT,
     "/zookeeper/",
 ];
 

@@ -90,6 +90,11 @@ impl Normalizer {
         self.zxid_offset + zxid
     }
 
+    /// Returns by how much this server's zxids exceed those of the in-memory server.
+    pub(crate) fn zxid_offset(&self) -> i64 {
+        self.zxid_offset
+    }
+
     /// Appends `value` to `line`. `field` is its name in the enclosing record, or empty.
     fn write_value(&mut self, value: &Value, field: &str, line: &mut String) {
         match value {

@@ -30,7 +30,8 @@ const HEADER_BYTES: usize = 8;
 
 const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
-/// The requests of clients that have not authenticated, each equally likely.
+/// The requests of a client that has not authenticated although the server requires it. Each is
+/// equally likely.
 const UNAUTHENTICATED_OPS: [OpCode; 25] = [
     OpCode::Create,
     OpCode::Create2,
@@ -234,8 +235,8 @@ impl StepGenerator {
         let mut path = if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
         // Quotas must last long enough to be exceeded. So instead of a quota definition, usually
         // delete the node that the quota applies to.
-        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
-            path = Some(Text::from(choices::WITH_QUOTA));
+        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA_DEFINITION_ROOT)) && self.rng.chance(85) {
+            path = Some(Text::from(choices::QUOTA_TARGET));
         }
         Body::DeleteOrCheck(path, self.version())
     }
@@ -309,7 +310,7 @@ impl StepGenerator {
 
     /// Draws node data. Below `/zookeeper/quota`, the data is a quota definition.
     fn data(&mut self, path: &Option<Text>) -> Option<Bytes> {
-        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) {
+        if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA_DEFINITION_ROOT)) {
             // The odd `=;` before the hard limits is part of ZooKeeper's format.
             let limits = self.rng.weighted(&[
                 (4, "count=3,bytes=40=;byteHardLimit=20;countHardLimit=3"),
@@ -474,7 +475,8 @@ impl StepGenerator {
         // Bits are not flipped in three cases. In `createTTL`, some modes and TTLs break a real
         // server for good. In a multi, it is undefined which of several errors is reported. And
         // quota limits must stay numbers.
-        let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA);
+        let may_flip =
+            !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA_DEFINITION_ROOT);
         match self.rng.below(100) {
             // A real server may abort some invalid multis without a rollback. Do not damage them.
             _ if body.may_fail_midway() => Damage::None,
@@ -524,5 +526,7 @@ fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair
 
 /// Any damaged request counts, because the damage may change its path.
 fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
-    body.touches(choices::QUOTA) || body.touches(choices::WITH_QUOTA) || !matches!(damage, Damage::None)
+    body.touches(choices::QUOTA_DEFINITION_ROOT)
+        || body.touches(choices::QUOTA_TARGET)
+        || !matches!(damage, Damage::None)
 }

@@ -28,8 +28,11 @@ use crate::{
 const CLIENTS: usize = 10;
 const CONTENDERS: usize = 100;
 
-/// How many hand-overs are measured with a long queue, and again with a short one.
-const MEASURED_HANDOVERS: usize = 20;
+/// How many hand-overs are measured before the queue is shortened.
+const LONG_QUEUE_HANDOVERS: usize = 20;
+
+/// How many waiters remain then.
+const SHORT_QUEUE_LEN: usize = 20;
 
 /// Three contenders watch the deleted node: the former holder itself, and the next two waiters.
 const MAX_EVENTS_PER_HANDOVER: u64 = 3;
@@ -73,10 +76,10 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
         guard = next_holder(&mut waiters).await;
         wait_until_all_watch(&server, &clients, &mut waiters).await;
         costs.push(Traffic::of(&server).since(&before));
-        if costs.len() == MEASURED_HANDOVERS {
-            // Keeps just enough waiters for the second series of measurements. The cancelled ones
-            // delete their nodes in the next hand-over.
-            waiters.drain(MEASURED_HANDOVERS..);
+        if costs.len() == LONG_QUEUE_HANDOVERS {
+            // The cancelled waiters delete their nodes during the next hand-over, so
+            // `assert_constant_cost` skips that one.
+            waiters.drain(SHORT_QUEUE_LEN..);
         }
     }
     with_timeout(guard.release()).await.unwrap();
@@ -106,7 +109,7 @@ async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
 /// Asserts that each hand-over took the same few requests, however long the queue was.
 fn assert_constant_cost(costs: &[Traffic]) {
     for (number, cost) in costs.iter().enumerate() {
-        let includes_cancelled_waiters = number == MEASURED_HANDOVERS;
+        let includes_cancelled_waiters = number == LONG_QUEUE_HANDOVERS;
         if includes_cancelled_waiters {
             continue;
         }
@@ -126,7 +129,7 @@ fn assert_constant_cost(costs: &[Traffic]) {
             cost.frames_sent
         );
     }
-    assert!(costs.len() >= 2 * MEASURED_HANDOVERS, "{} hand-overs", costs.len());
+    assert!(costs.len() >= LONG_QUEUE_HANDOVERS + SHORT_QUEUE_LEN, "{} hand-overs", costs.len());
 }
 
 async fn next_holder(waiters: &mut Vec<Waiter>) -> LockGuard {
@@ -183,6 +186,7 @@ fn expected_watches(server: &TestServer) -> Vec<String> {
     let queue = sorted_by_sequence(server.children("/lock").unwrap());
     let by_holder = &queue[..1];
     let by_first_waiter = if queue.len() > 1 { &queue[..2] } else { &[] };
+    // Contender `i` watches node `i - 2`, which covers all nodes but the last two.
     let by_others = &queue[..queue.len().saturating_sub(2)];
     sorted_by_sequence([by_holder, by_first_waiter, by_others].concat())
 }

@@ -28,6 +28,10 @@ use crate::{
 /// A version that no node in these scenarios reaches.
 const WRONG_VERSION: i32 = 7;
 
+/// An invalid path. A transaction that contains it fails before it is sent, so the client falls
+/// back to one `multi` per write.
+const FORCES_SINGLE_WRITES: &str = "invalid";
+
 /// Performs all operations, and returns their paths with the results.
 async fn write_all(client: &Client, ops: Vec<Op<'static>>) -> Vec<(String, Result<OpResult, Error>)> {
     let mut writes = BulkWrites::new(client, ops);
@@ -128,7 +132,8 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
     // The first transaction times out at 500 ms. The loop below then ends the delay, and the second
-    // transaction is sent. Its reply follows the first one at 625 ms, well within its own limit.
+    // transaction is sent. Replies keep their order, so its reply waits for the first one, which
+    // arrives at 625 ms. That is well within its own limit.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -204,9 +209,7 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // Each of the next two batches contains an invalid path, so its transaction fails before it is
-    // sent. The client falls back to one `multi` per write, and each `throttle_request` then
-    // affects a single write.
+    // In these two cases, `throttle_request` affects a single write instead of a transaction.
     assert_retry_undoes_no_later_write(&server, &client).await;
     assert_child_is_retried_after_throttled_parent(&server, &client).await;
 }
@@ -220,7 +223,7 @@ async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client
     server.throttle_request(OpCode::Multi);
     server.throttle_request(OpCode::Multi);
 
-    let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), ("invalid", "")];
+    let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), (FORCES_SINGLE_WRITES, "")];
     client.create("/c", b"").await.unwrap();
     let written = write_all(client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
@@ -233,7 +236,8 @@ async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client
 /// The client must retry both, in their order.
 async fn assert_child_is_retried_after_throttled_parent(server: &TestServer, client: &Client) {
     server.throttle_request(OpCode::Multi);
-    let written = write_all(client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
+    let written =
+        write_all(client, ["/d", "/d/e", FORCES_SINGLE_WRITES].map(|path| Op::create(path, b"")).into()).await;
     assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
 

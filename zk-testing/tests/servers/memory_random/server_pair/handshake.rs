@@ -52,20 +52,21 @@ impl ServerPair {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
-            // After a refusal, a real server closes the connection. Wait for that, because the
-            // close can affect the test's next step. If the request had the id of a live session
-            // but a wrong password, the close makes the server forget that session's connection.
+            // After a refusal, a real server closes the connection. That close must not race with
+            // the next step: after a wrong password for a live session, it also makes the server
+            // forget which connection that session has.
             if real_response.is_some() {
-                let pending_op = None;
-                compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut stream, pending_op))?;
+                self.expect_real_server_to_close(client, &mut stream)?;
             }
         }
-        // If the session was resumed, both servers must close its previous connection. Record what
-        // the in-memory server has done on the other connections. `flush` then checks that the real
-        // one does the same.
+        self.compare_other_connections()
+    }
+
+    /// If a session was resumed, both servers must close its previous connection.
+    fn compare_other_connections(&mut self) -> Result<(), Difference> {
         let sent_request = None;
         self.queue_expected_output(sent_request);
-        self.flush()
+        self.send_batch_and_compare()
     }
 
     /// Encodes the connect request for the in-memory server and for the real one, each with that

@@ -4,15 +4,18 @@
 //! become the expected output. Frames are compared as *lines* of text, from which [`Normalizer`]
 //! has removed what may differ, such as session ids.
 //!
-//! For the real server, consecutive requests of one client are collected in a [`Batch`]. `flush`
-//! sends the batch and compares the replies before another client may send. So both servers handle
-//! requests in the same order. A client's watch events are compared with its next reply, which they
-//! precede. A ping forces such a reply.
+//! For the real server, consecutive requests of one client are collected in a [`Batch`].
+//! `send_batch_and_compare` runs before another client may send, so both servers handle requests in
+//! the same order. A client's watch events are compared with its next reply, which they precede. A
+//! ping forces such a reply.
 //!
-//! A step that `runs_alone` gets a batch of its own. It may close the connection, or a real server
-//! may handle it before earlier requests are applied, so pipelining would make its outcome depend
-//! on timing. Before a step that may close a connection, a ping collects the pending events, which
-//! could otherwise be lost.
+//! Pipelining would make the outcome of some steps depend on timing. Such a step `runs_alone`, in a
+//! batch of its own. There are two kinds:
+//!
+//! * It may close the connection, as an invalid frame does. A ping first collects the pending
+//!   events, which could otherwise be lost.
+//! * A real server may handle it out of order. For example, it answers `auth` early, and checks
+//!   quotas before earlier requests are applied.
 
 mod handshake;
 
@@ -129,11 +132,11 @@ struct SentRequest<'a> {
     body: &'a Body,
 }
 
-/// Requests of one client that the next `flush` sends to the real server.
+/// Requests of one client that the real server has yet to get.
 #[derive(Default)]
 struct Batch {
     client: usize,
-    len: usize,
+    request_count: usize,
     bytes: BytesMut,
 }
 
@@ -204,9 +207,10 @@ impl ServerPair {
     pub(crate) fn perform(&mut self, step: &Step) -> Result<(), Difference> {
         self.step_count += 1;
         self.now = self.now + CLOCK_STEP;
-        let can_join_batch = !step.runs_alone && self.batch.client == step.client && self.batch.len != MAX_BATCH;
+        let can_join_batch =
+            !step.runs_alone && self.batch.client == step.client && self.batch.request_count != MAX_BATCH;
         if !can_join_batch {
-            self.flush()?;
+            self.send_batch_and_compare()?;
         }
         let is_open = self.is_open(step.client);
         match &step.action {
@@ -237,7 +241,7 @@ impl ServerPair {
             }
             Action::Connect(_) | Action::Call { .. } | Action::InvalidFrame(_) | Action::Disconnect => {}
         }
-        if step.runs_alone { self.flush() } else { Ok(()) }
+        if step.runs_alone { self.send_batch_and_compare() } else { Ok(()) }
     }
 
     /// Performs an action on both servers, and panics if the servers differ.
@@ -270,7 +274,7 @@ impl ServerPair {
             self.sessions.clear();
         }
         self.queue_expected_output(None);
-        self.flush()
+        self.send_batch_and_compare()
     }
 
     pub(crate) fn compare_all_pending(&mut self) -> Result<(), Difference> {
@@ -279,18 +283,18 @@ impl ServerPair {
 
     /// Sends a ping, and compares all frames that `client` receives up to its reply.
     fn ping_and_compare(&mut self, client: usize) -> Result<(), Difference> {
-        self.flush()?;
+        self.send_batch_and_compare()?;
         // If the server requires authentication, a ping would disconnect a client without it. Such
         // a client has no watches, so it has no events to wait for.
         let may_ping = self.memory.options().required_auth.is_empty() || self.has_auth(client);
         if self.is_open(client) && may_ping {
             self.send_request(client, OpCode::Ping, &Body::Nothing, &Damage::None);
         }
-        self.flush()
+        self.send_batch_and_compare()
     }
 
     /// Lets the in-memory server handle a request now, and queues that server's output as expected.
-    /// The real server gets the request only at the next `flush`.
+    /// The real server gets the request only with the batch.
     fn send_request(&mut self, client: usize, op: OpCode, body: &Body, damage: &Damage) {
         self.clients[client].last_xid += 1;
         let xid = match op {
@@ -305,8 +309,7 @@ impl ServerPair {
             framed(&frame)
         };
         let for_memory = frame(0);
-        let real_zxid_offset = self.real_normalizer.server_zxid(0);
-        let for_real = frame(real_zxid_offset);
+        let for_real = frame(self.real_normalizer.zxid_offset());
         // For the coverage table, note which watches exist before the request fires them.
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.feed_memory_and_batch(client, &for_memory, &for_real);
@@ -319,7 +322,7 @@ impl ServerPair {
         let Some(connection) = &self.clients[client].connection else { return };
         self.memory.handle_input(connection.memory_id, &mut BytesMut::from(for_memory), self.now);
         self.batch.client = client;
-        self.batch.len += 1;
+        self.batch.request_count += 1;
         self.batch.bytes.extend_from_slice(for_real);
     }
 
@@ -396,7 +399,7 @@ impl ServerPair {
     }
 
     /// Sends the batch to the real server, and compares its frames with the expected ones.
-    fn flush(&mut self) -> Result<(), Difference> {
+    fn send_batch_and_compare(&mut self) -> Result<(), Difference> {
         let Batch { client, bytes, .. } = std::mem::take(&mut self.batch);
         if !bytes.is_empty() {
             if let Some(connection) = &mut self.clients[client].connection {
@@ -451,9 +454,13 @@ impl ServerPair {
         let Some(mut connection) = self.clients[client].connection.take() else { return Ok(()) };
         self.memory.handle_disconnected(connection.memory_id);
         connection.stream.finish();
-        // Wait until the real server has closed its side, because only then are the watches
-        // removed.
-        compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(&mut connection.stream, None))
+        // The real server removes the watches only when it closes its side.
+        self.expect_real_server_to_close(client, &mut connection.stream)
+    }
+
+    /// Waits until the real server closes `stream`. Any frame before that is a difference.
+    fn expect_real_server_to_close(&mut self, client: usize, stream: &mut FrameStream) -> Result<(), Difference> {
+        compare_lines(client, "hung up".into(), self.real_normalizer.receive_line(stream, None))
     }
 }
 
