@@ -163,14 +163,12 @@ pub(crate) enum Observation {
         session: i64,
         path: String,
         recursive: bool,
-        /// The node's version at the first read.
-        from: i32,
-        /// The node's version at the second read.
-        to: i32,
+        first_version: i32,
+        second_version: i32,
         /// The number of changes that the watch had reported when the second read began.
-        before: i32,
+        events_before_read: i32,
         /// The same count when the second read had ended.
-        events: i32,
+        events_after_read: i32,
     },
     /// Whether a one-shot watch had fired by the time of a later read.
     OneShotWatch {
@@ -178,12 +176,10 @@ pub(crate) enum Observation {
         at: Time,
         session: i64,
         path: String,
-        /// The kind of watch.
-        what: String,
-        /// The node's czxid and mzxid (pzxid for a child watch) when the watch was set.
-        left: (i64, i64),
-        /// The same zxids at the later read.
-        read: (i64, i64),
+        watch_kind: String,
+        /// The node's czxid and mzxid (pzxid for a child watch).
+        zxids_when_set: (i64, i64),
+        zxids_when_read: (i64, i64),
         fired: bool,
     },
     /// A session has ended, and not by being closed.
@@ -240,13 +236,19 @@ impl Outcome {
     }
 }
 
+/// Makes a client id with the decimal digits `IPPNN`: incarnation (restart count), process (from 1)
+/// and client number. For example, 20103 is client 3 of the first process after two restarts.
+pub(crate) fn client_id(incarnation: u32, process: u32, number: u32) -> u32 {
+    incarnation * 10_000 + process * 100 + number
+}
+
 impl Op {
-    /// Returns the number of the client's process, which [`client_id`] has encoded in the id.
+    /// Returns the number of the client's process: the digits `PP` of [`client_id`].
     pub(crate) fn process(&self) -> u32 {
         self.client_id % 10_000 / 100
     }
 
-    /// Returns how often that process had been restarted.
+    /// Returns how often that process had been restarted: the digits `I`.
     pub(crate) fn incarnation(&self) -> u32 {
         self.client_id / 10_000
     }
@@ -322,12 +324,6 @@ impl fmt::Display for Op {
             None => Ok(()),
         }
     }
-}
-
-/// Makes a client id with the decimal digits `IPPNN`: incarnation (restart count), process (from 1)
-/// and client number. For example, 20103 is client 3 of the first process after two restarts.
-pub(crate) fn client_id(incarnation: u32, process: u32, number: u32) -> u32 {
-    incarnation * 10_000 + process * 100 + number
 }
 
 pub(crate) fn seconds(time: Time) -> f64 {

@@ -106,8 +106,9 @@ fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
 
 /// Lets the clients work under faults until the time is up, and then finish.
 ///
-/// One thread starts the client processes and injects their faults. Another waits for that start,
-/// and injects server faults. The calling thread stops both injections before it calls `finish`.
+/// The thread `process_owner` starts the client processes and injects their faults. `server_faults`
+/// waits for that start, and injects server faults. The calling thread stops both injections before
+/// it calls `finish`.
 fn run_clients(
     plan: &Plan,
     testbed: &Testbed,
@@ -116,10 +117,10 @@ fn run_clients(
     violations: &mut Vec<Violation>,
 ) -> io::Result<()> {
     thread::scope(|scope| {
-        let (started_sender, clients_started) = mpsc::channel();
-        let (faults_ended_sender, client_faults_ended) = mpsc::channel();
-        let (done_sender, run_done) = mpsc::channel::<()>();
-        let client_faults = scope.spawn(move || {
+        let (started_sender, started_receiver) = mpsc::channel();
+        let (faults_ended_sender, faults_ended_receiver) = mpsc::channel();
+        let (done_sender, done_receiver) = mpsc::channel::<()>();
+        let process_owner = scope.spawn(move || {
             let mut outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
             _ = started_sender.send(());
             if outcome.is_ok() && plan.has_client_faults {
@@ -129,11 +130,11 @@ fn run_clients(
             let outcome = outcome.inspect_err(|_| schedule.mark_failed());
             _ = faults_ended_sender.send(());
             // Client processes die with the thread that started them, so it must stay alive.
-            _ = run_done.recv();
+            _ = done_receiver.recv();
             outcome
         });
         let server_faults = scope.spawn(move || {
-            _ = clients_started.recv();
+            _ = started_receiver.recv();
             if !plan.has_server_faults {
                 return Ok(());
             }
@@ -143,11 +144,11 @@ fn run_clients(
         violations.extend(wait_for_end_of_run(plan, testbed, schedule));
         schedule.end();
         let server_outcome = server_faults.join().expect("it does not panic");
-        _ = client_faults_ended.recv();
+        _ = faults_ended_receiver.recv();
 
         let finished = server_outcome.and_then(|()| finish(plan, testbed, admin, violations));
         drop(done_sender);
-        let client_outcome = client_faults.join().expect("it does not panic");
+        let client_outcome = process_owner.join().expect("it does not panic");
         client_outcome.and(finished)
     })
 }

@@ -80,6 +80,7 @@ fn check_exclusion(
         token: u64,
         until: Time,
     }
+    // This is the order in which the calls returned, which may differ from that of the tokens.
     acquisitions.sort_by_key(|acquisition| acquisition.acked_at);
     // Of the holders so far, the one whose guard was valid until the latest time. An acquisition
     // that overlaps any earlier holder also overlaps this one.
@@ -92,24 +93,25 @@ fn check_exclusion(
             None => valid_until,
         };
         let holder = Holder { op, token, until };
-        let Some(previous) = last_to_end else {
+        let Some(earlier) = last_to_end else {
             last_to_end = Some(holder);
             continue;
         };
-        let overlaps = previous.until > acquired;
+        let overlaps = earlier.until > acquired;
         // An overlap is allowed in one case: a process that is paused inside `acquire` may return
-        // an already invalid guard after its successor has the lock.
-        let is_late_predecessor = token <= previous.token && valid_until <= acquired;
-        if overlaps && !is_late_predecessor {
+        // an already invalid guard after its successor has the lock. `earlier` is then that
+        // successor: it has returned first, but has the greater token.
+        let has_returned_late = token <= earlier.token && valid_until <= acquired;
+        if overlaps && !has_returned_late {
             let what = format!(
                 "{token} has {lock} at {:.4}, and {} was certain of it until {:.4}",
                 seconds(acquired),
-                previous.token,
-                seconds(previous.until)
+                earlier.token,
+                seconds(earlier.until)
             );
-            violations.push(Violation::new("one holder", what, [previous.op, op]));
+            violations.push(Violation::new("one holder", what, [earlier.op, op]));
         }
-        if holder.until > previous.until {
+        if holder.until > earlier.until {
             last_to_end = Some(holder);
         }
     }

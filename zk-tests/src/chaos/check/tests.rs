@@ -1,10 +1,10 @@
 //! A chaos run records what clients do under faults. Checkers then search that history for violated
 //! guarantees. These tests give each checker small histories, built from steps such as:
 //!
-//! * `op(1, 7, 2..3, call, outcome)`: operation 1, of session 7, runs from second 2 to 3.
-//! * `write(1, 2..3, "/a", 10, 4)`: operation 1 sets `/a`, with zxid 10 and version 4.
-//! * `read(2, 7, 5, "/a", revision(10, 4, 1))`: operation 2, of session 7, reads that write at
-//!   second 5.
+//! * `op(1, READER, 2..3, call, outcome)`: operation 1 of that session runs from second 2 to 3.
+//! * `write(1, 2..3, "/a", Zxid(10), Version(4))`: operation 1 sets `/a`, with this result.
+//! * `read(2, READER, 5..6, "/a", revision(Zxid(10), Version(4), WrittenBy(1)))`: operation 2 reads
+//!   that write.
 //!
 //! Checkers go by these times, so the order of the steps does not matter. Each table row, and each
 //! `assert_violations`, begins with the number of violations that the checker must find.
@@ -15,6 +15,16 @@ use super::*;
 use crate::chaos::history::*;
 
 const SECOND: Time = 1_000_000_000;
+
+// Sessions.
+const WRITER: i64 = 1;
+const READER: i64 = 2;
+const OTHER_READER: i64 = 3;
+
+struct Zxid(i64);
+struct Version(i32);
+/// A node's data is the id of the operation that wrote it, or 0 for none.
+struct WrittenBy(OpId);
 
 /// Adds something to a history.
 type Step = Box<dyn FnOnce(&mut History)>;
@@ -28,14 +38,13 @@ fn op(id: OpId, session: i64, seconds: Range<u64>, call: Call, outcome: Outcome)
     })
 }
 
-/// A write of session 1 that was acknowledged with this transaction and version.
-fn write(id: OpId, seconds: Range<u64>, path: &str, zxid: i64, version: i32) -> Step {
-    op(id, 1, seconds, set(path), Outcome::nodes([revision(zxid, version, id)]))
+/// A write of `WRITER` that was acknowledged with this transaction and version.
+fn write(id: OpId, seconds: Range<u64>, path: &str, zxid: Zxid, version: Version) -> Step {
+    op(id, WRITER, seconds, set(path), Outcome::nodes([revision(zxid, version, WrittenBy(id))]))
 }
 
-/// A read that begins at this second, and takes one.
-fn read(id: OpId, session: i64, at: u64, path: &str, returned: NodeRevision) -> Step {
-    op(id, session, one_second_from(at), Call::Get { path: path.into(), sync: false }, Outcome::nodes([returned]))
+fn read(id: OpId, session: i64, seconds: Range<u64>, path: &str, returned: NodeRevision) -> Step {
+    op(id, session, seconds, Call::Get { path: path.into(), sync: false }, Outcome::nodes([returned]))
 }
 
 /// Times at which operations run in the order of their ids, without overlap.
@@ -66,8 +75,8 @@ fn final_children(path: &'static str, names: &'static [&str]) -> Step {
     edit_final_state(move |state| state.children.insert(path.into(), names.iter().map(ToString::to_string).collect()))
 }
 
-/// The state of a node. Its data, `value`, is the id of the operation that wrote it.
-fn revision(mzxid: i64, version: i32, value: OpId) -> NodeRevision {
+/// The state of a node after a write.
+fn revision(Zxid(mzxid): Zxid, Version(version): Version, WrittenBy(value): WrittenBy) -> NodeRevision {
     NodeRevision { czxid: 1, mzxid, version, value }
 }
 
@@ -114,8 +123,12 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
         violations.extend(found);
         checked.len()
     };
-    let written = revision(10, 1, 1);
-    assert_violations(0, all, [write(1, 1..2, "/a", 10, 1), read(2, 2, 3, "/a", written), final_node("/a", written)]);
+    let written = revision(Zxid(10), Version(1), WrittenBy(1));
+    assert_violations(
+        0,
+        all,
+        [write(1, 1..2, "/a", Zxid(10), Version(1)), read(2, READER, 3..4, "/a", written), final_node("/a", written)],
+    );
     assert_violations(1, all, [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })]);
 }
 
@@ -129,20 +142,21 @@ fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
         let nodes = children.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
         // `/ts` shares a prefix with `/t`, but is outside the cached tree.
-        let tree = [("/t", 1), ("/t/a", 5), ("/ts", 9)].map(|(path, mzxid)| final_node(path, revision(mzxid, 0, 0)));
+        let tree = [("/t", 1), ("/t/a", 5), ("/ts", 9)]
+            .map(|(path, mzxid)| final_node(path, revision(Zxid(mzxid), Version(0), WrittenBy(0))));
         assert_violations(violations, caches::check, tree.into_iter().chain([cache]));
     }
 }
 
 #[test]
 fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
-    let list = |id, times, names| op(id, 2, times, Call::List { path: "/e".into() }, Outcome::Done(names));
+    let list = |id, times, names| op(id, READER, times, Call::List { path: "/e".into() }, Outcome::Done(names));
     let absent = |times| list(5, times, Returned::Names([].into()));
     let present = |times| list(6, times, Returned::Names(["1".into()].into()));
-    let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: 1 });
-    let deleted = || op(3, 1, 4..5, Call::Delete { path: "/e/1".into() }, done());
-    // In every row, session 1 creates `/e/1` from second 1 to 2. It also writes at second 10, which
-    // proves that it lived until then. Session 2 lists the children.
+    let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: WRITER });
+    let deleted = || op(3, WRITER, 4..5, Call::Delete { path: "/e/1".into() }, done());
+    // In every row, `WRITER` creates `/e/1` from second 1 to 2. It also writes at second 10, which
+    // proves that it lived until then. `READER` lists the children.
     for (violations, mut steps) in [
         // The node is missing while its session lives.
         (1, vec![absent(3..4), present(3..4)]),
@@ -157,16 +171,23 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         (1, vec![deleted(), present(6..7)]),
         // No ephemeral node may remain after the run, whatever became of the session's other
         // writes.
-        (1, vec![op(3, 1, 4..5, set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
+        (
+            1,
+            vec![
+                op(3, WRITER, 4..5, set("/a"), unknown()),
+                edit_final_state(|state| state.ephemerals.insert("1".into())),
+            ],
+        ),
     ] {
-        steps.push(op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)));
-        steps.push(write(2, 10..11, "/a", 20, 1));
+        steps.push(op(1, WRITER, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)));
+        steps.push(write(2, 10..11, "/a", Zxid(20), Version(1)));
         assert_violations(violations, ephemerals::check, steps);
     }
 }
 
 #[test]
-fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_time() {
+fn nodes_may_outlive_an_expiry_only_around_a_leader_change() {
+    const SESSION_TIMEOUT: Time = 6 * SECOND;
     struct Case {
         violations: usize,
         /// The second at which the client reports the expiry.
@@ -192,15 +213,15 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
     ] {
         let names = Outcome::Done(Returned::Names(["1".into()].into()));
         let steps = [
-            op(1, 1, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)),
-            write(2, 2..3, "/a", 20, 1),
-            write(3, 20..21, "/a", 1 << 32, 2),
-            write(4, 25..26, "/a", (1 << 32) + 1, 3),
-            write(5, 40..41, "/a", 2 << 32, 4),
-            write(6, 100..101, "/a", (2 << 32) + 1, 5),
-            observed(Observation::SessionEnded { client_id: 1, at: reported * SECOND, session: 1 }),
-            op(7, 2, one_second_from(listed), Call::List { path: "/e".into() }, names),
-            Box::new(|history: &mut History| history.session_timeout = 6 * SECOND),
+            op(1, WRITER, 1..2, create("/e/1", NodeKind::Ephemeral), created("/e/1", 10)),
+            write(2, 2..3, "/a", Zxid(20), Version(1)),
+            write(3, 20..21, "/a", Zxid(1 << 32), Version(2)),
+            write(4, 25..26, "/a", Zxid((1 << 32) + 1), Version(3)),
+            write(5, 40..41, "/a", Zxid(2 << 32), Version(4)),
+            write(6, 100..101, "/a", Zxid((2 << 32) + 1), Version(5)),
+            observed(Observation::SessionEnded { client_id: 1, at: reported * SECOND, session: WRITER }),
+            op(7, READER, one_second_from(listed), Call::List { path: "/e".into() }, names),
+            Box::new(|history: &mut History| history.session_timeout = SESSION_TIMEOUT),
         ];
         println!("expiry reported at {reported} s, listed at {listed} s");
         assert_violations(violations, ephemerals::check, steps);
@@ -211,47 +232,50 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
 fn a_lock_has_one_holder_at_a_time() {
     use locks::check;
     let lock = || "/l".to_owned();
-    // A holder is identified by its fencing token: 10 for the first, and 11 for its successor.
-    // `valid_until(10, 30)` means that the first holder's guard claims to be valid until second 30.
+    // A holder is identified by its fencing token.
+    const FIRST: u64 = 10;
+    const SUCCESSOR: u64 = 11;
     let acquire =
-        |id, times, token| op(id, 1, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
+        |id, times, token| op(id, WRITER, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
+    // The holder's guard claims to be valid until this second.
     let valid_until = |token, until: u64| {
         observed(Observation::LockHeldUntil { lock: lock(), token, client_id: 1, until: until * SECOND })
     };
     // A successful write under the lock. With `lost`, the writer had certainly lost the lock
     // before.
-    let guarded_write = |id, token, version: i32, lost| {
-        let outcome = Outcome::nodes([revision(i64::from(version) * 10, version, id)]);
-        op(id, 1, one_second_from(id), Call::Guarded { path: "/g".into(), token, lost }, outcome)
+    let guarded_write = |id, token, Version(version), lost| {
+        let outcome = Outcome::nodes([revision(Zxid(i64::from(version) * 10), Version(version), WrittenBy(id))]);
+        op(id, WRITER, one_second_from(id), Call::Guarded { path: "/g".into(), token, lost }, outcome)
     };
     let guarded = |id, token, version| guarded_write(id, token, version, false);
     let guarded_after_loss = |id, token, version| guarded_write(id, token, version, true);
-    let first = || acquire(1, 1..2, 10);
-    let release = op(2, 1, 4..6, Call::Release { lock: lock(), token: 10 }, done());
-    let lost = observed(Observation::LockLost { token: 10, at: 15 * SECOND });
+    let first = || acquire(1, 1..2, FIRST);
+    let release = op(2, WRITER, 4..6, Call::Release { lock: lock(), token: FIRST }, done());
+    let lost = observed(Observation::LockLost { token: FIRST, at: 15 * SECOND });
 
     // While the first guard claims to be valid, a successor may acquire only if the first holder
     // has begun to release the lock (second 4), or has learned of its loss (second 15).
     assert_violations(
         0,
         check,
-        [first(), valid_until(10, 30), release, acquire(3, 1..5, 11), final_children("/l", &[])],
+        [first(), valid_until(FIRST, 30), release, acquire(3, 1..5, SUCCESSOR), final_children("/l", &[])],
     );
-    assert_violations(0, check, [first(), valid_until(10, 30), lost, acquire(3, 1..20, 11)]);
-    assert_violations(1, check, [first(), valid_until(10, 30), acquire(3, 1..20, 11)]);
+    assert_violations(0, check, [first(), valid_until(FIRST, 30), lost, acquire(3, 1..20, SUCCESSOR)]);
+    assert_violations(1, check, [first(), valid_until(FIRST, 30), acquire(3, 1..20, SUCCESSOR)]);
     // A process that is paused inside `acquire` may return (second 20) after its successor has the
     // lock (second 16). That is allowed only if its guard is already invalid.
-    let overtaken = || [acquire(1, 1..20, 10), valid_until(10, 6), acquire(2, 15..16, 11), valid_until(11, 30)];
+    let overtaken =
+        || [acquire(1, 1..20, FIRST), valid_until(FIRST, 6), acquire(2, 15..16, SUCCESSOR), valid_until(SUCCESSOR, 30)];
     assert_violations(0, check, overtaken());
-    assert_violations(1, check, overtaken().into_iter().chain([valid_until(10, 21)]));
+    assert_violations(1, check, overtaken().into_iter().chain([valid_until(FIRST, 21)]));
     // Tokens grow, and are not shared.
-    assert_violations(1, check, [first(), acquire(2, 3..4, 9)]);
-    assert_violations(1, check, [acquire(1, 1..4, 10), acquire(2, 2..5, 10)]);
-    // A former holder must not write. The versions give the order of the writes, so token 10 may
-    // write version 1 before token 11 writes version 2, but not the reverse.
-    assert_violations(0, check, [guarded(1, 10, 1), guarded(2, 11, 2)]);
-    assert_violations(1, check, [guarded(1, 11, 1), guarded(2, 10, 2)]);
-    assert_violations(1, check, [guarded_after_loss(1, 10, 1)]);
+    assert_violations(1, check, [first(), acquire(2, 3..4, FIRST - 1)]);
+    assert_violations(1, check, [acquire(1, 1..4, FIRST), acquire(2, 2..5, FIRST)]);
+    // A former holder must not write. The versions give the order of the writes, so `FIRST` may
+    // write before `SUCCESSOR`, but not after it.
+    assert_violations(0, check, [guarded(1, FIRST, Version(1)), guarded(2, SUCCESSOR, Version(2))]);
+    assert_violations(1, check, [guarded(1, SUCCESSOR, Version(1)), guarded(2, FIRST, Version(2))]);
+    assert_violations(1, check, [guarded_after_loss(1, FIRST, Version(1))]);
     // No lock node may remain after the run.
     assert_violations(1, check, [first(), final_children("/l", &["left"])]);
 }
@@ -259,7 +283,7 @@ fn a_lock_has_one_holder_at_a_time() {
 #[test]
 fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed() {
     let create_sequential =
-        |id: u64, outcome| op(id, 1, consecutive_times(id), create("/log/", NodeKind::Numbered), outcome);
+        |id: u64, outcome| op(id, WRITER, consecutive_times(id), create("/log/", NodeKind::Numbered), outcome);
     // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
     // outcome, and 4 was refused.
     for (violations, names) in [
@@ -286,29 +310,45 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
 fn writes_have_the_order_of_real_time_and_of_their_versions() {
     for check in [order::check, order::check_versions] {
         // Overlapping writes may be applied in any order, but never share a zxid or a version.
-        let overlapping = [write(1, 1..5, "/a", 20, 2), write(2, 2..4, "/a", 10, 1), write(3, 6..7, "/a", 30, 3)];
+        let overlapping = [
+            write(1, 1..5, "/a", Zxid(20), Version(2)),
+            write(2, 2..4, "/a", Zxid(10), Version(1)),
+            write(3, 6..7, "/a", Zxid(30), Version(3)),
+        ];
         assert_violations(0, check, overlapping);
-        assert_violations(1, check, [write(1, 1..4, "/a", 20, 2), write(2, 2..4, "/a", 20, 2)]);
+        assert_violations(
+            1,
+            check,
+            [write(1, 1..4, "/a", Zxid(20), Version(2)), write(2, 2..4, "/a", Zxid(20), Version(2))],
+        );
     }
     // A later write needs a higher zxid, even on another node.
-    assert_violations(1, order::check, [write(1, 1..2, "/a", 20, 2), write(2, 3..4, "/b", 10, 1)]);
+    assert_violations(
+        1,
+        order::check,
+        [write(1, 1..2, "/a", Zxid(20), Version(2)), write(2, 3..4, "/b", Zxid(10), Version(1))],
+    );
     // A write with an unknown outcome has no zxid to compare.
-    assert_violations(0, order::check, [write(1, 1..2, "/a", 20, 2), op(2, 1, 3..4, set("/a"), unknown())]);
+    assert_violations(
+        0,
+        order::check,
+        [write(1, 1..2, "/a", Zxid(20), Version(2)), op(2, WRITER, 3..4, set("/a"), unknown())],
+    );
 
     // A write that expects version 5 must produce version 6, not 7.
     let expecting = |version| Call::Set(vec![Set { path: "/a".into(), expected: Some(version) }]);
-    let next = op(1, 1, 1..2, expecting(4), Outcome::nodes([revision(20, 5, 1)]));
-    let skipping = op(2, 1, 3..4, expecting(5), Outcome::nodes([revision(30, 7, 2)]));
+    let next = op(1, WRITER, 1..2, expecting(4), Outcome::nodes([revision(Zxid(20), Version(5), WrittenBy(1))]));
+    let skipping = op(2, WRITER, 3..4, expecting(5), Outcome::nodes([revision(Zxid(30), Version(7), WrittenBy(2))]));
     assert_violations(1, order::check_versions, [next, skipping]);
 }
 
 #[test]
 fn an_item_of_a_queue_is_consumed_once() {
     use queues::check;
-    let put = |id, outcome| op(id, 1, one_second_from(id), Call::Put { queue: "/q".into() }, outcome);
-    let try_take = |id, outcome| op(id, 1, one_second_from(id), Call::Take { queue: "/q".into() }, outcome);
+    let put = |id, outcome| op(id, WRITER, one_second_from(id), Call::Put { queue: "/q".into() }, outcome);
+    let try_take = |id, outcome| op(id, WRITER, one_second_from(id), Call::Take { queue: "/q".into() }, outcome);
     let take = |id| try_take(id, Outcome::Done(Returned::Item { item: 1, is_certain: true }));
-    let ack = |id, outcome| op(id, 1, one_second_from(id), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
+    let ack = |id, outcome| op(id, WRITER, one_second_from(id), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
     // The items that remain at the end. An item is named by the id of its put, and `take` always
     // gets item 1.
     let final_items =
@@ -338,19 +378,43 @@ fn an_item_of_a_queue_is_consumed_once() {
 
 #[test]
 fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
-    let old = revision(10, 1, 1);
-    let new = revision(30, 2, 3);
+    let old = revision(Zxid(10), Version(1), WrittenBy(1));
+    let new = revision(Zxid(30), Version(2), WrittenBy(3));
     // Every row follows three writes: `/a` at zxid 10 (`old`), `/b` at 20, and `/a` at 30 (`new`).
     for (violations, mut steps) in [
-        // After session 7 has read the new state, session 8 may read the old one, but 7 may not.
-        (0, vec![read(4, 7, 7, "/a", new), read(5, 8, 9, "/a", old), read(6, 7, 9, "/a", new)]),
-        (1, vec![read(4, 7, 7, "/a", new), read(5, 7, 9, "/a", old)]),
+        // After a session has read the new state, only another session may read the old one.
+        (
+            0,
+            vec![
+                read(4, READER, 7..8, "/a", new),
+                read(5, OTHER_READER, 9..10, "/a", old),
+                read(6, READER, 9..10, "/a", new),
+            ],
+        ),
+        (1, vec![read(4, READER, 7..8, "/a", new), read(5, READER, 9..10, "/a", old)]),
         // Having seen zxid 20, the session may still read `old`, which was current then.
-        (0, vec![read(4, 7, 7, "/b", revision(20, 1, 2)), read(5, 7, 9, "/a", old)]),
+        (
+            0,
+            vec![
+                read(4, READER, 7..8, "/b", revision(Zxid(20), Version(1), WrittenBy(2))),
+                read(5, READER, 9..10, "/a", old),
+            ],
+        ),
         // Having seen zxid 30, it must not read `/b` as it was before zxid 20.
-        (1, vec![read(4, 7, 7, "/a", old), read(5, 7, 9, "/a", new), read(6, 7, 11, "/b", revision(5, 0, 0))]),
+        (
+            1,
+            vec![
+                read(4, READER, 7..8, "/a", old),
+                read(5, READER, 9..10, "/a", new),
+                read(6, READER, 11..12, "/b", revision(Zxid(5), Version(0), WrittenBy(0))),
+            ],
+        ),
     ] {
-        steps.extend([write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/b", 20, 1), write(3, 5..6, "/a", 30, 2)]);
+        steps.extend([
+            write(1, 1..2, "/a", Zxid(10), Version(1)),
+            write(2, 3..4, "/b", Zxid(20), Version(1)),
+            write(3, 5..6, "/a", Zxid(30), Version(2)),
+        ]);
         assert_violations(violations, reads::check_sessions, steps);
     }
 }
@@ -359,11 +423,19 @@ fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
 fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     use reads::check_syncs;
     let stale = |id, times, path: &str| {
-        op(id, 7, times, Call::Get { path: path.into(), sync: true }, Outcome::nodes([revision(10, 1, 1)]))
+        op(
+            id,
+            READER,
+            times,
+            Call::Get { path: path.into(), sync: true },
+            Outcome::nodes([revision(Zxid(10), Version(1), WrittenBy(1))]),
+        )
     };
     // Read 3 overlaps the newer write, so it may be stale. Read 4 begins after that write, so it
     // must be current.
-    let one_leader = || [write(2, 1..4, "/a", 20, 2), write(1, 2..3, "/a", 10, 1), stale(3, 3..5, "/a")];
+    let one_leader = || {
+        [write(2, 1..4, "/a", Zxid(20), Version(2)), write(1, 2..3, "/a", Zxid(10), Version(1)), stale(3, 3..5, "/a")]
+    };
     let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
     assert_violations(0, check_syncs, one_leader());
     assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
@@ -374,7 +446,13 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     // Zxid `1 << 32` is the first of a new leader. The old one may still answer, so the checker
     // skips reads for 10 s, including read 3. Read 4 comes later and is checked. It is correct for
     // `/b`, which has no newer write, and stale for `/a`.
-    let two_leaders = || [write(1, 1..2, "/a", 10, 1), write(2, 3..4, "/a", 1 << 32, 2), stale(3, 5..6, "/a")];
+    let two_leaders = || {
+        [
+            write(1, 1..2, "/a", Zxid(10), Version(1)),
+            write(2, 3..4, "/a", Zxid(1 << 32), Version(2)),
+            stale(3, 5..6, "/a"),
+        ]
+    };
     assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/b")]));
     assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/a")]));
 }
@@ -382,81 +460,109 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
 #[test]
 fn data_is_written_once_and_is_not_lost() {
     use values::check;
-    let first = || write(1, 1..2, "/a", 10, 1);
-    let failed = |id: u64, outcome| op(id, 1, consecutive_times(id), set("/a"), outcome);
-    let written = revision(10, 1, 1);
-    let written_again = revision(20, 2, 1);
+    let first = || write(1, 1..2, "/a", Zxid(10), Version(1));
+    let failed = |id: u64, outcome| op(id, WRITER, consecutive_times(id), set("/a"), outcome);
+    let written = revision(Zxid(10), Version(1), WrittenBy(1));
+    let written_again = revision(Zxid(20), Version(2), WrittenBy(1));
 
     // Write 2 has an unknown outcome, so a read may show its data. An acknowledged write must not
     // be lost.
-    let steps = [first(), failed(2, unknown()), write(3, 5..6, "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
-    assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
-    assert_violations(1, check, [first(), write(2, 3..4, "/a", 20, 2), final_node("/a", written)]);
+    let steps = [
+        first(),
+        failed(2, unknown()),
+        write(3, 5..6, "/a", Zxid(30), Version(3)),
+        read(4, READER, 4..5, "/a", revision(Zxid(20), Version(2), WrittenBy(2))),
+    ];
+    assert_violations(
+        0,
+        check,
+        steps.into_iter().chain([final_node("/a", revision(Zxid(30), Version(3), WrittenBy(3)))]),
+    );
+    assert_violations(1, check, [first(), write(2, 3..4, "/a", Zxid(20), Version(2)), final_node("/a", written)]);
     // A write was applied twice: the node has version 2, although there was only one write.
-    assert_violations(1, check, [write(1, 1..2, "/a", 20, 2), final_node("/a", written_again)]);
+    assert_violations(1, check, [write(1, 1..2, "/a", Zxid(20), Version(2)), final_node("/a", written_again)]);
     // Likewise if the data of operation 1 is read at two versions.
     assert_violations(
         1,
         check,
-        [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", written_again)],
+        [failed(1, unknown()), read(2, READER, 3..4, "/a", written), read(3, READER, 5..6, "/a", written_again)],
     );
     // The data was refused, or belongs to another node.
-    assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
-    assert_violations(1, check, [first(), read(2, 2, 3, "/b", written)]);
+    assert_violations(1, check, [failed(1, refused()), read(2, READER, 3..4, "/a", written)]);
+    assert_violations(1, check, [first(), read(2, READER, 3..4, "/b", written)]);
     // The data has no writer. During a run, the writer's record could still arrive, so this counts
     // only once there is a final state, even an empty one.
-    assert_violations(1, check, [read(2, 2, 3, "/b", written), edit_final_state(|_| ())]);
+    assert_violations(1, check, [read(2, READER, 3..4, "/b", written), edit_final_state(|_| ())]);
 }
 
 #[test]
 fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
-    struct Persistent {
-        violations: usize,
-        /// The node's version at the second read. It was 3 at the first.
-        to: i32,
-        /// The events reported when the second read began.
-        before: i32,
-        /// The events reported when it ended.
-        events: i32,
-    }
-    struct OneShot {
-        violations: usize,
-        /// The node's czxid and mzxid at a later read. Both were 1 when the watch was set.
-        read: (i64, i64),
-        fired: bool,
-    }
     let client_id = 1;
     let at = 1;
     let session = 1;
-    let recursive = false;
-    // The events for all changes that a read shows must arrive before its reply. And the read must
-    // show every change that was reported before it began. So `before <= to - 3 <= events`.
-    for Persistent { violations, to, before, events } in [
-        Persistent { violations: 0, to: 3, before: 0, events: 0 },
-        Persistent { violations: 0, to: 5, before: 2, events: 2 },
-        // The read shows four changes. Two more may have happened after the server answered it.
-        Persistent { violations: 0, to: 7, before: 3, events: 6 },
-        // Two changes, but one event too few, and then one too many.
-        Persistent { violations: 1, to: 5, before: 0, events: 1 },
-        Persistent { violations: 1, to: 5, before: 3, events: 3 },
+
+    struct Persistent {
+        violations: usize,
+        /// How much the node's version has grown between two reads.
+        changes: i32,
+        /// The events reported when the second read began, and when it ended.
+        events_before_read: i32,
+        events_after_read: i32,
+    }
+    // A read must show every change that was reported before it began. And the events for all
+    // changes that it shows must arrive before its reply.
+    for Persistent { violations, changes, events_before_read, events_after_read } in [
+        Persistent { violations: 0, changes: 0, events_before_read: 0, events_after_read: 0 },
+        Persistent { violations: 0, changes: 2, events_before_read: 2, events_after_read: 2 },
+        // Two more changes may have happened after the server answered the read.
+        Persistent { violations: 0, changes: 4, events_before_read: 3, events_after_read: 6 },
+        // One event too few, and then one too many.
+        Persistent { violations: 1, changes: 2, events_before_read: 0, events_after_read: 1 },
+        Persistent { violations: 1, changes: 2, events_before_read: 3, events_after_read: 3 },
     ] {
-        let path = "/a".into();
-        let seen =
-            Observation::PersistentWatch { client_id, at, session, path, recursive, from: 3, to, before, events };
+        let first_version = 3;
+        let seen = Observation::PersistentWatch {
+            client_id,
+            at,
+            session,
+            path: "/a".into(),
+            recursive: false,
+            first_version,
+            second_version: first_version + changes,
+            events_before_read,
+            events_after_read,
+        };
         assert_violations(violations, watches::check, [observed(seen)]);
     }
-    for OneShot { violations, read, fired } in [
-        OneShot { violations: 0, read: (1, 1), fired: false },
-        OneShot { violations: 0, read: (1, 2), fired: true },
+
+    struct OneShot {
+        violations: usize,
+        zxids_when_read: (i64, i64),
+        fired: bool,
+    }
+    // The node's czxid and mzxid.
+    let zxids_when_set = (1, 1);
+    let changed = (1, 2);
+    for OneShot { violations, zxids_when_read, fired } in [
+        OneShot { violations: 0, zxids_when_read: zxids_when_set, fired: false },
+        OneShot { violations: 0, zxids_when_read: changed, fired: true },
         // The node may have changed just after the read.
-        OneShot { violations: 0, read: (1, 1), fired: true },
+        OneShot { violations: 0, zxids_when_read: zxids_when_set, fired: true },
         // The read shows a change, so the watch must have fired.
-        OneShot { violations: 1, read: (1, 2), fired: false },
+        OneShot { violations: 1, zxids_when_read: changed, fired: false },
     ] {
         let path = "/a".into();
-        let what = "data".into();
-        let when_set = (1, 1);
-        let seen = Observation::OneShotWatch { client_id, at, session, path, what, left: when_set, read, fired };
+        let watch_kind = "data".into();
+        let seen = Observation::OneShotWatch {
+            client_id,
+            at,
+            session,
+            path,
+            watch_kind,
+            zxids_when_set,
+            zxids_when_read,
+            fired,
+        };
         assert_violations(violations, watches::check, [observed(seen)]);
     }
 }

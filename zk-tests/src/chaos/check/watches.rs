@@ -16,34 +16,27 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         match observation {
             Observation::PersistentWatch {
                 path,
-                from: old_version,
-                to: new_version,
-                before: events_at_start,
-                events: events_at_end,
+                first_version,
+                second_version,
+                events_before_read,
+                events_after_read,
                 ..
             } => {
                 compared += 1;
-                let changes = new_version.wrapping_sub(*old_version);
-                if *events_at_end < changes {
+                let changes = second_version.wrapping_sub(*first_version);
+                if *events_after_read < changes {
                     let what =
-                        format!("{path} has changed {changes} times, and the watch has reported {events_at_end}");
+                        format!("{path} has changed {changes} times, and the watch has reported {events_after_read}");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
-                if *events_at_start > changes {
+                if *events_before_read > changes {
                     let what = format!(
-                        "{path} has changed {changes} times, and the watch had reported {events_at_start} before"
+                        "{path} has changed {changes} times, and the watch had reported {events_before_read} before"
                     );
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }
-            Observation::OneShotWatch {
-                path,
-                left: zxids_when_set,
-                read: zxids_when_read,
-                fired,
-                what: watch_kind,
-                ..
-            } => {
+            Observation::OneShotWatch { path, zxids_when_set, zxids_when_read, fired, watch_kind, .. } => {
                 compared += 1;
                 if !fired && zxids_when_set != zxids_when_read {
                     let what =

@@ -61,27 +61,26 @@ async fn count_events(
             continue;
         };
         let has_missed_events = before_read.has_gap || during_read.has_gap;
-        match &mut count {
-            _ if has_missed_events => count = None,
-            // An event during the read may be older or newer than the version that was read, so
-            // counting cannot start yet.
-            None if during_read.changes > 0 => {}
-            None => count = Some(EventCount { since_version: revision.version, events: 0 }),
-            Some(count) => {
-                let events_before_read = count.events + before_read.changes;
-                count.events = events_before_read + during_read.changes;
-                client.record_observation(Observation::PersistentWatch {
-                    client_id: client.client_id,
-                    at: now(),
-                    session: session.0,
-                    path: path.to_owned(),
-                    recursive,
-                    from: count.since_version,
-                    to: revision.version,
-                    before: events_before_read,
-                    events: count.events,
-                });
-            }
+        if has_missed_events {
+            count = None;
+        } else if let Some(count) = &mut count {
+            let events_before_read = count.events + before_read.changes;
+            count.events = events_before_read + during_read.changes;
+            client.record_observation(Observation::PersistentWatch {
+                client_id: client.client_id,
+                at: now(),
+                session: session.0,
+                path: path.to_owned(),
+                recursive,
+                first_version: count.since_version,
+                second_version: revision.version,
+                events_before_read,
+                events_after_read: count.events,
+            });
+        } else if during_read.changes == 0 {
+            // Counting starts only at a read without events: an event during the read may be older
+            // or newer than the version that was read.
+            count = Some(EventCount { since_version: revision.version, events: 0 });
         }
         if has_watch_ended || !client.is_workload_running() {
             return;
@@ -156,10 +155,9 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             at: now(),
             session: session.0,
             path,
-            what: format!("{kind:?}"),
-            // The zxids when the watch was set, and at the later read.
-            left: watched_zxids(stat_when_set, kind),
-            read: watched_zxids(stat_when_read, kind),
+            watch_kind: format!("{kind:?}"),
+            zxids_when_set: watched_zxids(stat_when_set, kind),
+            zxids_when_read: watched_zxids(stat_when_read, kind),
             fired,
         });
         client.pause(rng.millis(10, 200)).await;
