@@ -36,9 +36,11 @@ fn one_leader_ships_each_order_once() {
             }
         };
         timeout(Duration::from_secs(120), settled).await?;
+        // Shipping an order writes this node once.
         assert_eq!(shop.get_data("/orders/shipped").await?.1.version, 2, "one write each");
 
-        // A leader lists the orders once a second. A fault adds a few such requests.
+        // A leader lists the orders once a second, so 10 times here. A fault adds
+        // a few such requests, but a second leader would make it 20.
         let lists = || cluster.requests()[&OpCode::GetChildren2];
         let before = lists();
         sleep(Duration::from_secs(10)).await;

@@ -8,6 +8,7 @@ use zk_tokio::{Client, Error};
 
 use super::config::Config;
 
+/// Ships the new orders whenever this instance is the leader.
 pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> {
     let candidate = LeaderLatch::new(client, "/orders/leader")?.campaign();
     loop {
@@ -17,6 +18,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             loop {
                 let (orders, _) = client.get_children("/orders/new").await?;
                 for order in orders.iter().take(config.rate()) {
+                    // The server applies this only while the term lasts.
                     candidate
                         .transaction(&term)
                         .delete(&format!("/orders/new/{order}"), None)
