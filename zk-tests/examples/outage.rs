@@ -19,8 +19,9 @@ use zk_testing::{
     ensemble::{Proxy, read_frame},
 };
 
-/// Clients connect through `FRONT`, and then `counting_proxy`. Only `FRONT` keeps its port reserved
-/// while it refuses connections, so that a client never finds another server there.
+/// Clients connect through `FRONT`, and then `counting_proxy`. It is `FRONT` that refuses them,
+/// because `Proxy::start` reserves its port, so that a client never finds another server there.
+/// `Proxy::start_with` takes an ephemeral port, which another process could get next.
 static FRONT: OnceLock<Proxy> = OnceLock::new();
 
 fn main() -> Result<(), Box<dyn Error>> {

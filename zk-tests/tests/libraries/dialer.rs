@@ -194,8 +194,8 @@ fn the_servers_of_a_service_are_dialled() {
 fn a_tls_server_is_not_dialled_for_a_bare_session() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    // A bare `Session` does no TLS. `own_tls` says that the loop encrypts the streams, but only
-    // `turn_with` lets it wrap them; `turn` does not.
+    // A bare `Session` does no TLS. `own_tls` promises that the loop wraps each stream in TLS. But
+    // `Dialer::turn` has no way to wrap one, so it refuses even then.
     for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
         let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
         let mut pump = Pump::default();
@@ -228,7 +228,10 @@ fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
     let any_seed = [7; 32];
     let (_client, driver) = Builder::new(&servers).unwrap().build(any_seed);
 
-    for stream in [dial(Dialer::new(), driver), dial(Dialer::new().own_tls(), session(&servers))] {
+    let with_tls_in_machine = dial(Dialer::new(), driver);
+    let with_tls_in_loop = dial(Dialer::new().own_tls(), session(&servers));
+
+    for stream in [with_tls_in_machine, with_tls_in_loop] {
         assert_eq!(stream.peer_addr().unwrap(), address);
         assert!(stream.nodelay().unwrap());
     }

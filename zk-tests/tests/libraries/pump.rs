@@ -1,6 +1,9 @@
 //! Tests of [`Pump`], which moves bytes between non-blocking streams and a [`Machine`]: a sans-IO
 //! `Session`, or the driver of a client.
 //!
+//! A *turn* is one call of `Pump::turn`. It returns `Next::Work` as soon as the loop has something
+//! to handle, such as events from new input. The loop must then take another turn.
+//!
 //! The server is in memory, and time passes only in `VirtualServer::advance`.
 
 use std::{
@@ -354,7 +357,8 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
     assert!(wait <= timeout);
     server.advance(timeout);
 
-    server.run_until_dialled(&mut session, &mut pump);
+    // The second server answers at once, so this also completes the handshake.
+    server.run_until_dialled_and_idle(&mut session, &mut pump);
     assert_eq!(drain_events(&mut session).connects, 1, "it is connected");
     assert!(session.server().is_some_and(|server| *server != first_server));
 

@@ -96,7 +96,7 @@ impl VirtualServer {
     }
 
     /// Runs the machine and advances the time until it has opened a connection.
-    pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
+    pub(crate) fn run_until_dialled_and_idle<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
         // The limit is arbitrary. It makes a test fail instead of hang.
         for _ in 0..10 {
             match self.run_until_idle(machine, pump, StreamBehaviour::default()) {

@@ -30,7 +30,7 @@ use zk_tokio::{
     },
 };
 
-use self::{AcquireMode::*, Detection::*, Outcome::*, Reaction::*, Recipe::*};
+use self::{Detection::*, Outcome::*, Reaction::*, Recipe::*};
 
 const SECOND: Duration = Duration::from_secs(1);
 const JOB_TIME: Duration = Duration::from_secs(60);
@@ -135,61 +135,62 @@ enum Outcome {
     Hang,
 }
 
+/// Each row is `(program(Recipe, Detection, Reaction), Outcome)`.
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     // Until a holder checks its guard, it keeps its node, whatever its client does. The one that
     // polls rarely checks long after the outage, and then stops at once.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Try), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Timed), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
-    (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(Wait), HandsOver),
-    (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
-    (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(Wait), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Timed), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
+    (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
+    (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
+    (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
     // A transaction waits through the outage and succeeds, so this holder finishes its job.
-    (program(Mutex, AwaitsTransactionError, Acquire(Wait)), HandsOver),
+    (program(Mutex, AwaitsTransactionError, Acquire(AcquireMode::Wait)), HandsOver),
     // Reporting a loss deletes nothing. The rival waits until the job ends and drops the guard.
     (program(Mutex, PollsStatus, FinishJob), HandsOver),
     (program(Mutex, AwaitsChanged, FinishJob), HandsOver),
     (program(QueueItem, PollsStatus, FinishJob), HandsOver),
     // The holder learns of the loss but keeps working, while another task's acquire or its own call
     // of `lost()` deletes the node.
-    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Try), Overlap),
-    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(Wait), Overlap),
-    (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(Wait), Overlap),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Try), Overlap),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Overlap),
+    (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Overlap),
     (program(Mutex, AwaitsLost, FinishJob), Overlap),
     // `lost()` deletes the node.
-    (program(Mutex, AwaitsLost, Release).while_other_tasks_acquire(Wait), HandsOver),
-    (program(Mutex, AwaitsLost, Acquire(Wait)), HandsOver),
-    (program(Mutex, AwaitsLost, Acquire(Try)), HandsOver),
+    (program(Mutex, AwaitsLost, Release).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
+    (program(Mutex, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Mutex, AwaitsLost, Acquire(AcquireMode::Try)), HandsOver),
     (program(Mutex, AwaitsLost, KeepGuard), HandsOver),
     // An acquire deletes the node too, if the guard has reported its loss.
-    (program(Mutex, PollsStatus, Acquire(Wait)), HandsOver),
-    (program(Mutex, PollsStatus, Acquire(Try)), HandsOver),
-    (program(Mutex, AwaitsChanged, Acquire(Wait)), HandsOver),
-    (program(Mutex, PollsValidUntil, Acquire(Wait)), HandsOver),
-    (program(Mutex, AwaitsRevoked, Acquire(Wait)), HandsOver),
-    (program(Downgraded, PollsStatus, Acquire(Wait)), HandsOver),
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), HandsOver),
+    (program(Mutex, AwaitsChanged, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Mutex, PollsValidUntil, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Mutex, AwaitsRevoked, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Downgraded, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
     // If one call returned several guards, a loss reported by one of them counts for all.
-    (program(BothLeases, AwaitsLost, Acquire(Wait)), HandsOver),
+    (program(BothLeases, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
     (program(BothLeases, AwaitsLost, AcquireAfterPause), HandsOver),
     (program(BothLeases, AwaitsLost, AcquireWhenConnected), HandsOver),
     (program(BothLeases, PollsStatus, ReleaseLeaseAndAcquire), HandsOver),
-    (program(Multi, AwaitsLost, Acquire(Wait)), HandsOver),
-    (program(Multi, AwaitsLostOfOneLock, Acquire(Wait)), HandsOver),
-    (program(Multi, PollsValidUntil, Acquire(Wait)), HandsOver),
-    (program(Multi, PollsStatus, Acquire(Wait)), HandsOver),
+    (program(Multi, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Multi, AwaitsLostOfOneLock, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Multi, PollsValidUntil, Acquire(AcquireMode::Wait)), HandsOver),
+    (program(Multi, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
     // The holder has stopped, but neither drops its guard nor acquires again.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
     // `take` names no item, so it does not count as acquiring the same path.
-    (program(QueueItem, PollsStatus, Acquire(Wait)), Hang),
+    (program(QueueItem, PollsStatus, Acquire(AcquireMode::Wait)), Hang),
     // These holders infer the loss from the client's state, `InDoubt` or a timer, so the guard
     // itself never reports it. The old node stays, and their new acquire waits behind it.
-    (program(Mutex, AwaitsClientState, Acquire(Wait)), Hang),
-    (program(Mutex, StopsWhenInDoubt, Acquire(Wait)), Hang),
-    (program(Mutex, AwaitsInDoubtDeadline, Acquire(Wait)), Hang),
-    (program(Mutex, TransactionTimesOut, Acquire(Wait)), Hang),
+    (program(Mutex, AwaitsClientState, Acquire(AcquireMode::Wait)), Hang),
+    (program(Mutex, StopsWhenInDoubt, Acquire(AcquireMode::Wait)), Hang),
+    (program(Mutex, AwaitsInDoubtDeadline, Acquire(AcquireMode::Wait)), Hang),
+    (program(Mutex, TransactionTimesOut, Acquire(AcquireMode::Wait)), Hang),
     // Only the first guard reports its loss. The second comes from another call, so its node stays.
-    (program(TwoLocks, AwaitsLost, Acquire(Wait)), Hang),
+    (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Hang),
 ];
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +220,7 @@ async fn run(program: &Program) -> Outcome {
     }
     let tasks = if recipe == OneOfThreeLeases { 3 } else { 1 };
     for _ in 0..tasks {
-        let guard = holder.acquire(Wait).await.unwrap();
+        let guard = holder.acquire(AcquireMode::Wait).await.unwrap();
         spawn_local(holder.clone().hold(guard, detection, reaction));
     }
     for _ in 0..tasks {
@@ -314,7 +315,7 @@ impl Process {
                 leases.remove(0).release().await.unwrap();
             }
         }
-        let mode = if let Acquire(mode) = reaction { mode } else { Wait };
+        let mode = if let Acquire(mode) = reaction { mode } else { AcquireMode::Wait };
         loop {
             // The old guard is still alive, so this acquire succeeds only if the client deletes
             // that guard's node without a drop.
@@ -327,7 +328,7 @@ impl Process {
     }
 
     async fn compete(self) {
-        while let Some(_guard) = self.acquire(Wait).await {
+        while let Some(_guard) = self.acquire(AcquireMode::Wait).await {
             self.work(5 * SECOND).await;
         }
     }
@@ -377,9 +378,9 @@ impl Process {
         let rw_lock = RwLock::new(client, PATH).unwrap();
         Some(match self.recipe {
             Mutex => Guard::Lock(match mode {
-                Try => lock(PATH).try_acquire().await.unwrap()?,
-                Timed => lock(PATH).acquire_timeout(SECOND).await.unwrap()?,
-                Wait => lock(PATH).acquire().await.unwrap(),
+                AcquireMode::Try => lock(PATH).try_acquire().await.unwrap()?,
+                AcquireMode::Timed => lock(PATH).acquire_timeout(SECOND).await.unwrap()?,
+                AcquireMode::Wait => lock(PATH).acquire().await.unwrap(),
             }),
             OneOfThreeLeases => Guard::Leases(vec![semaphore(3).acquire().await.unwrap()]),
             BothLeases => Guard::Leases(semaphore(2).acquire_many(2).await.unwrap()),
@@ -455,6 +456,7 @@ impl Guard {
         match self {
             Self::Leases(leases) => _ = leases[0].lost().await,
             Self::Multi(all) => _ = all.lost().await,
+            // Both are lost at once. With `biased`, only the first reports it.
             Self::Two(first, second) => tokio::select! {
                 biased;
                 _ = first.lost() => {}

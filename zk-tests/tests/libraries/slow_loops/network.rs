@@ -3,6 +3,9 @@
 //! A *pass* is one iteration of the event loop under test. The server answers once per pass, in
 //! `Network::advance`. `Network` also supplies the loop's clock and waker, a second session (the
 //! *writer*) that causes watch events, and calls from another thread.
+//!
+//! A loop can use a `Network` directly as its stream. A loop that opens real sockets connects to
+//! its listener instead, and the test copies bytes between that socket and the `Network`.
 
 use std::{
     cell::RefCell,
@@ -43,8 +46,7 @@ pub(super) struct Network {
     state: Rc<RefCell<State>>,
     now: Arc<Mutex<Instant>>,
     woken: Arc<WakeFlag>,
-    /// Accepts the connections of the loops that open real sockets. The test then copies bytes
-    /// between the accepted socket and this stream.
+    /// Accepts the connections of the loops that open real sockets.
     listener: Rc<TcpListener>,
 }
 
@@ -198,7 +200,8 @@ impl Network {
 impl State {
     /// Sends a request in the writer's session.
     fn submit(&mut self, request: &impl Request, now: Instant) {
-        self.writer.submit(request, 0, SubmitOptions::default()).unwrap();
+        let unused_tag = 0;
+        self.writer.submit(request, unused_tag, SubmitOptions::default()).unwrap();
         self.run_writer(now);
     }
 

@@ -93,8 +93,8 @@ fn each_key_of_an_authority_has_its_own_crl() {
     for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
         let [good, revoked, of_other_key] = [own, own, other].map(|key| key.issue(["zk1"]));
         // webpki uses the first CRL with the issuer's name, and the client must recover if that is
-        // the wrong key's. Of two equally new CRLs, the longer comes first, so the wrong one gets
-        // two entries. One of them is `good`, which the other key has no power to revoke.
+        // the wrong key's. Give the wrong CRL two entries: of two equally new CRLs, the longer
+        // sorts first. One entry is `good`, which the other key has no power to revoke.
         let with_other_crl = || roots().revocations(other.revoke([&of_other_key, &good]));
         let with_both_crls = || with_other_crl().revocations(own.revoke([&revoked]));
 

@@ -276,15 +276,15 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 
+/// A worker that has lost a claim sends several at a time, say for items 2 and 3. Only one can
+/// succeed, because each also creates the same temporary *marker* node. Normally that is the claim
+/// for item 2. If the server throttles that claim, item 3 must not overtake.
 #[tokio::test(start_paused = true)]
 async fn a_throttled_claim_lets_no_later_item_overtake() {
     let cluster = cluster_v3_8();
     let (first, second) = two_workers(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
-    // Both workers compete for item 0, and the loser gets item 1. Having lost once, it will send
-    // several claims at a time, say for items 2 and 3. Only one can succeed, because each also
-    // creates the same temporary *marker* node. Normally the claim for item 2 wins. But if the
-    // server throttles that claim, item 3 could overtake.
+    // Both workers compete for item 0. The loser gets item 1, and sends several claims next time.
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     // Either worker may be the loser, so test both.

@@ -257,7 +257,8 @@ async fn exploring_inside_a_runtime_says_what_to_do() {
 }
 
 /// Whether recipes periodically reread their nodes, to find changes whose watch events an ACL has
-/// hidden. A `Cluster` suppresses these checks until an ACL denies a read.
+/// hidden. Until an ACL denies a read, no event can be hidden, so a `Cluster` suppresses these
+/// checks.
 #[derive(Clone, Copy, PartialEq)]
 enum PeriodicChecks {
     On,

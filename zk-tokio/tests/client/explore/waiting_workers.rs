@@ -5,7 +5,13 @@
 //! of the previous item claims at once. The others first back off for a random time.
 //!
 //! An idle worker has one-shot watches on two child lists, the items and the claims. When one
-//! fires, it lists both again. Time is virtual, and a round trip takes 10 ms.
+//! fires, it lists both again. If that finds nothing to claim, the worker backs off and waits for
+//! the next event. The order of those two depends on competition:
+//!
+//! * A worker that competes with others waits for the event, and then backs off.
+//! * A worker that has never lost a claim backs off, and then waits for the event.
+//!
+//! Time is virtual, and a round trip takes 10 ms.
 
 use std::{
     pin::pin,
@@ -181,9 +187,8 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
 /// An ack deletes an item, which fires the worker's own watch. The worker lists the queue, finds
 /// nothing to claim, and increases its back-off.
 ///
-/// That must not delay the next item. Competing workers back off after a watch event. But this
-/// worker has never lost a claim, so it backs off first, and then waits for the event. The back-off
-/// is thus over when the item arrives.
+/// That must not delay the next item. This worker has never lost a claim, so its back-off comes
+/// before the wait, and is over when the item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;

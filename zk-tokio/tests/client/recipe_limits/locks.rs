@@ -4,8 +4,8 @@
 //! After a *sequence overflow*, several lock nodes have the number `i32::MAX`, so their names no
 //! longer show which contender came first.
 //!
-//! `cluster_and_two_clients` starts an in-memory server. `delay_replies` affects only the first
-//! client: the second (`other` or `operator`) always gets its replies at once.
+//! `cluster_and_two_clients` starts an in-memory server. Under `delay_replies`, the server still
+//! applies each request at once, so one client can act while the other waits for a reply.
 
 use std::{
     pin::pin,
@@ -108,8 +108,8 @@ async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
     cluster.delay_replies(SECOND);
     let lock = RwLock::new(&client, "/lock").unwrap();
     let mut second = pin!(lock.write());
-    // The server has listed the children for `second`, but that reply is still delayed. It shows
-    // the node of `first`, which the undelayed client now replaces.
+    // `second` pipelines its create and its child list, so the server has handled both. The delayed
+    // list shows the node of `first`, which the downgrade now replaces.
     assert!(timeout(SECOND / 2, &mut second).await.is_err());
 
     let reader = first.downgrade().await.unwrap();
@@ -183,16 +183,16 @@ async fn a_semaphore_acquires_again_if_the_session_expires_in_its_last_step() {
 /// do so while it wants more leases than the maximum.
 #[tokio::test(start_paused = true)]
 async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
-    // A maximum of 0 is the exception, because no other call could succeed either. `many` then
-    // keeps the lock, and must release it when the maximum rises to 2.
     for initial_max in [0_i32, 2] {
         let (_cluster, client, operator) = cluster_and_two_clients().await;
         operator.create("/max", &initial_max.to_be_bytes()).await.unwrap();
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
+        // With a maximum of 0, `many` keeps the lock, because no other call could succeed either.
+        // It must release the lock when the maximum rises to 2.
         assert!(timeout(SECOND, &mut many).await.is_err());
-        // The maximum stays below 3, and ends at 2. Each write wakes `many`, which must keep
-        // waiting however often that happens. The 40 writes stand for "many times".
+        // The maximum alternates between 0 and 2, or is rewritten as 2. Each write wakes `many`,
+        // which must keep waiting however often that happens.
         for max in [initial_max, 2].repeat(20) {
             operator.set_data("/max", &max.to_be_bytes()).await.unwrap();
             assert!(timeout(SECOND, &mut many).await.is_err());

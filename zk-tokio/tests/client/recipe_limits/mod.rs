@@ -15,7 +15,7 @@ use zk_tokio::Client;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Returns a cluster, the client under test, and a second client whose replies are never delayed.
+/// Returns a cluster, the client under test, and a second client that interferes with it.
 async fn cluster_and_two_clients() -> (Cluster, Client, Client) {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();

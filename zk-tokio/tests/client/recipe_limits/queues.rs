@@ -6,6 +6,9 @@
 //! `Queue::take` deletes the item instead. If the reply is lost, the client may be unable to tell
 //! who deleted it, and returns `Taken::Unknown`. To settle that question, an `exact` queue writes a
 //! *receipt* node with each operation.
+//!
+//! `cluster_and_two_clients` starts an in-memory server. Under `delay_replies`, the server still
+//! applies each request at once, so one client can act while the other waits for a reply.
 
 use std::time::Duration;
 
@@ -55,8 +58,7 @@ async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     let old = queue(&client).take().await.unwrap();
     old.transaction().create("/held", b"").await.unwrap();
     // The `exists` leaves a reply to `client` pending for 1 s. Later events must wait for that
-    // reply, so `old` does not notice that its claim is deleted. Replies to `operator` are never
-    // delayed.
+    // reply, so `old` does not notice that its claim is deleted.
     cluster.delay_replies(SECOND);
     assert!(timeout(SECOND / 10, client.exists("/")).await.is_err());
     cluster.delay_replies(Duration::ZERO);
@@ -125,18 +127,19 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     let first_session = client.session();
     cluster.expire_before(OpCode::Delete);
-    // Only replies to `client` are delayed, so `operator` can act between two requests of the take.
+    // The delay lets `operator` act between two requests of the take.
     cluster.delay_replies(SECOND);
 
-    // The session expires before the take's delete is applied, so the next session still finds the
-    // item. Then the operator deletes it. To the client, that could be its own first delete,
-    // applied late.
+    // 1. The take sends its delete, but the session expires before that is applied.
+    // 2. In a new session, the take checks the item, and still finds it.
+    // 3. While that reply is delayed, the operator deletes the item.
+    // 4. The take resends its delete, and finds the item gone. That could be the effect of its own
+    //    first delete, applied late.
     let late_delete = async {
         while client.session().is_none() || client.session() == first_session {
             sleep(SECOND / 10).await;
         }
-        // Half a round trip: the new session's check has found the item, but the reply is still
-        // delayed, so the client has not resent its delete yet.
+        // Step 2 has begun, and takes a second.
         sleep(SECOND / 2).await;
         operator.delete(&path).await.unwrap();
     };
