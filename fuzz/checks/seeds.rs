@@ -111,7 +111,7 @@ fn add_text_seeds(add: AddSeed<'_>) {
         add(
             "sasl",
             &format!("{index:02}"),
-            tokens.iter().flat_map(|token| length_prefixed(&[], token.as_bytes())).collect(),
+            tokens.iter().flat_map(|token| length_prefixed(token.as_bytes())).collect(),
         );
     }
     for (index, text) in TEXTS.iter().enumerate() {
@@ -377,7 +377,10 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-/// Makes seeds that consist of a frame size limit and a series of reads.
+/// Makes seeds of captured, invalid and very large frames.
+///
+/// Layout: a frame size limit of four bytes, and then reads. A read is a length byte and that many
+/// bytes, or one filler byte.
 fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
     // Each of these bytes stands for one read of that much filler.
     const FILLER_1_KIB: u8 = 0x80;
@@ -413,6 +416,8 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Makes seeds from captured requests, split or invalid frames, and a four-letter word.
+///
+/// Layout: a version byte, and then steps. A step is a control byte, a length byte and a payload.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
     // The first byte selects the server version: 3.8 if it is even, and 3.9 if it is odd.
     const V3_8: u8 = 0;
@@ -425,30 +430,30 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
     const DISCONNECT: &[u8] = &[0, 0];
     const ADVANCE_TIME: &[u8] = &[0xFF, 0];
 
+    let step = |control: u8, payload: &[u8]| [vec![control], length_prefixed(payload)].concat();
     let requests: Vec<_> = frames().into_iter().filter(|frame| frame.name.ends_with("_request")).collect();
     let mut seeds = Vec::new();
     for (index, chunk) in requests.chunks(12).enumerate() {
         let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
-        let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[FRAMED], &frame.body)).collect();
+        let pieces: Vec<u8> = pieces.flat_map(|frame| step(FRAMED, &frame.body)).collect();
         // The seeds alternate between the two versions.
         let version = index_byte(index);
         seeds.push((format!("captured-{index}"), [vec![version], pieces].concat()));
     }
-    let in_halves = [
-        &[V3_9][..],
-        &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[0, 0, 0, 9]),
-        ADVANCE_TIME,
-        &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[7; 9]),
-    ]
-    .concat();
+    let in_halves =
+        [&[V3_9][..], &step(RAW_WITHOUT_HANDSHAKE, &[0, 0, 0, 9]), ADVANCE_TIME, &step(RAW_WITHOUT_HANDSHAKE, &[7; 9])]
+            .concat();
     seeds.push(("in-halves".into(), in_halves));
-    seeds.push(("negative".into(), [&[V3_8][..], &length_prefixed(&[RAW], &[0xFF; 4])].concat()));
-    seeds.push(("word".into(), [&[V3_9][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], b"mntr")].concat()));
-    seeds.push(("hang-up".into(), [&[V3_9][..], &length_prefixed(&[FRAMED], &[0; 8]), DISCONNECT].concat()));
+    seeds.push(("negative".into(), [&[V3_8][..], &step(RAW, &[0xFF; 4])].concat()));
+    seeds.push(("word".into(), [&[V3_9][..], &step(RAW_WITHOUT_HANDSHAKE, b"mntr")].concat()));
+    seeds.push(("hang-up".into(), [&[V3_9][..], &step(FRAMED, &[0; 8]), DISCONNECT].concat()));
     seeds
 }
 
 /// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
+///
+/// Layout: a mode byte, and then steps. A step is a control byte, or a length byte and that many
+/// bytes for the server to send.
 fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     // The first byte selects how the server sends.
     const SPEAKS_TLS: u8 = 0;
@@ -462,16 +467,16 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const FLIP_OTHER_BIT: u8 = 0x93;
 
     let handshake = connect_response_frame();
-    let send_handshake = [&length_prefixed(&[], &handshake)[..], &[DELIVER_ALL]].concat();
+    let send_handshake = [&length_prefixed(&handshake)[..], &[DELIVER_ALL]].concat();
     // A TLS record with the fatal alert `handshake_failure`.
-    let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
+    let alert = length_prefixed(&[21, 3, 3, 0, 2, 2, 40]);
     // Each `DELIVER_ALL` is one exchange between client and server. The first two in a seed let the
     // TLS handshake finish, before `send_handshake` sends ZooKeeper's connect response.
     vec![
         ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
         (
             "nonsense",
-            [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]]
+            [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&random_bytes(1, 100)), &[DELIVER_ALL]]
                 .concat(),
         ),
         (
@@ -484,11 +489,11 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
             .concat(),
         ),
         ("slow", [&[SPEAKS_TLS, WAIT, WAIT, WAIT_LONGER, DELIVER_ALL][..], &send_handshake[..]].concat()),
-        ("plain", [&[SENDS_RAW][..], &length_prefixed(&[], &handshake)].concat()),
+        ("plain", [&[SENDS_RAW][..], &length_prefixed(&handshake)].concat()),
         ("alert", [&[SENDS_RAW][..], &alert, &[DISCONNECT], &alert].concat()),
         // TLS handshake records: an empty `ServerHello`, and a header that announces 65,535 bytes.
-        ("handshake", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
-        ("claim", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
+        ("handshake", [&[SENDS_RAW][..], &length_prefixed(&[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
+        ("claim", [&[SENDS_RAW][..], &length_prefixed(&[22, 3, 3, 0xFF, 0xFF])].concat()),
     ]
 }
 
@@ -503,11 +508,11 @@ fn connect_response_frame() -> Vec<u8> {
     frame
 }
 
-/// Returns `tag`, a length byte, and `bytes`. The length stays below 255, which has a special
-/// meaning for the target `sasl`.
-fn length_prefixed(tag: &[u8], bytes: &[u8]) -> Vec<u8> {
+/// Returns a length byte and `bytes`. The length stays below 255, which has a special meaning for
+/// the target `sasl`.
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     let len = u8::try_from(bytes.len()).ok().filter(|len| *len < 255).expect("a short piece");
-    [tag, &[len], bytes].concat()
+    [&[len][..], bytes].concat()
 }
 
 fn index_byte(index: usize) -> u8 {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Args, Client, Latencies, SMALL_DATA, client::reads, next_node, print_metric};
 
-/// The session timeout, which is this project's default.
+/// The session timeout with which the caller of [`run`] connects. It is this project's default.
 ///
 /// This project's client sizes its in-flight window by the replies that it received in the last
 /// sixteenth of the timeout (625 ms). So the window shrinks during the idle second before a burst.
@@ -16,7 +16,11 @@ const WARM_UP_BURSTS: usize = 10;
 
 /// Prints the median time of a burst of `args.operations` reads.
 pub async fn run<C: Client>(client: &C, args: &Args) {
-    let bursts = |count| reads(client, next_node, SMALL_DATA.len(), count * args.operations, args.operations);
+    let in_flight = args.operations;
+    let bursts = |count: usize| {
+        let total = count * args.operations;
+        reads(client, next_node, SMALL_DATA.len(), total, in_flight)
+    };
     bursts(WARM_UP_BURSTS).await;
     let mut times = Latencies::default();
     for _ in 0..BURSTS {

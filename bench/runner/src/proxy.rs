@@ -21,7 +21,7 @@ const READ_BYTES: usize = 1 << 16;
 #[derive(Default)]
 pub(crate) struct Traffic {
     requests: AtomicU64,
-    frames: AtomicU64,
+    client_frames: AtomicU64,
     bytes: AtomicU64,
 }
 
@@ -33,8 +33,8 @@ impl Traffic {
     }
 
     /// Returns the number of requests, including handshakes, heartbeats and four-letter words.
-    pub(crate) fn frames(&self) -> u64 {
-        self.frames.load(Ordering::Relaxed)
+    pub(crate) fn client_frames(&self) -> u64 {
+        self.client_frames.load(Ordering::Relaxed)
     }
 
     /// Returns the bytes of both directions.
@@ -62,12 +62,12 @@ pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traff
         // Counts the first message as soon as any of it arrives. It may be a four-letter word
         // instead of a handshake, and then `read_frame` never succeeds.
         if !input.fill_buf()?.is_empty() {
-            traffic.frames.fetch_add(1, Ordering::Relaxed);
+            traffic.client_frames.fetch_add(1, Ordering::Relaxed);
         }
         let _handshake = read_frame(&mut input)?;
         loop {
             let frame = read_frame(&mut input)?;
-            traffic.frames.fetch_add(1, Ordering::Relaxed);
+            traffic.client_frames.fetch_add(1, Ordering::Relaxed);
             // The opcode follows the length and the xid.
             if frame[8..12] != i32::from(OpCode::Ping).to_be_bytes() {
                 traffic.requests.fetch_add(1, Ordering::Relaxed);

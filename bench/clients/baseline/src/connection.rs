@@ -96,22 +96,23 @@ impl<S: Read + Write> Connection<S> {
     /// `requests` holds one or more encoded requests of equal length. They are sent in a cycle.
     pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
         let request_len = requests::first_len(requests);
+        // Each write is a slice of `batch`, which holds whole copies of `requests`. Small requests
+        // are repeated often enough to fill the window in one write. Large ones take several.
         let batch = repeat_to_cover_window(requests, request_len, window);
         let mut offset = 0;
         let mut to_send = count;
         let mut to_receive = count;
         let mut free_slots = window;
         while to_receive > 0 {
-            let mut sendable = to_send.min(free_slots);
-            to_send -= sendable;
-            free_slots -= sendable;
-            while sendable > 0 {
-                let in_this_write = sendable.min((batch.len() - offset) / request_len);
+            let mut left_in_round = to_send.min(free_slots);
+            to_send -= left_in_round;
+            free_slots -= left_in_round;
+            while left_in_round > 0 {
+                let in_this_write = left_in_round.min((batch.len() - offset) / request_len);
                 self.send(&batch[offset..offset + in_this_write * request_len])?;
-                // `batch` consists of copies of `requests`, so the next write can start at the same
-                // position in the first copy.
+                // The next write starts at the same position in the first copy.
                 offset = (offset + in_this_write * request_len) % requests.len();
-                sendable -= in_this_write;
+                left_in_round -= in_this_write;
             }
             let received = self.receive_some()?;
             to_receive = to_receive.saturating_sub(received);

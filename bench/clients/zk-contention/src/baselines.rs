@@ -38,22 +38,15 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
 /// No worker gives up waiting, so nodes are deleted in order and the predecessor never changes.
 /// With the nodes 1, 2 and 3, the owner of 3 watches 2, waits for 1, lists again, and waits for 2.
 async fn wait_until_first(client: &Client, lock: &str, own_name: &str, mut names: Vec<String>) -> Result {
-    let mut predecessor_watch = None;
-    // Repeats until a child list shows at most one node ahead.
-    loop {
-        names.retain(|name| name.as_str() < own_name);
-        let Some(predecessor) = names.pop() else { break };
-        if predecessor_watch.is_none() {
-            predecessor_watch = Some(watch(client, lock, &predecessor));
-        }
-        let Some(two_ahead) = names.pop() else { break };
-        wait_for_deletion(watch(client, lock, &two_ahead)).await?;
+    names.retain(|name| name.as_str() < own_name);
+    let Some(predecessor) = names.last() else { return Ok(()) };
+    let predecessor_watch = watch(client, lock, predecessor);
+    while let [.., two_ahead, _predecessor] = names.as_slice() {
+        wait_for_deletion(watch(client, lock, two_ahead)).await?;
         names = sorted_children(client, lock).await?;
+        names.retain(|name| name.as_str() < own_name);
     }
-    if let Some(predecessor_watch) = predecessor_watch {
-        wait_for_deletion(predecessor_watch).await?;
-    }
-    Ok(())
+    wait_for_deletion(predecessor_watch).await
 }
 
 /// Sends a read that watches a node. Its result is `None` if the node is gone.

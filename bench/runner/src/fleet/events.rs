@@ -65,7 +65,7 @@ fn change_while_down(fleet: &mut Fleet, server: usize) -> Result<CacheRecovery> 
     // The caller's `stop` or `kill` has just waited until the remaining servers serve.
     let quorum_formed = Instant::now();
     fleet.tree.change(fleet.servers.admin_client()?)?;
-    let recovery = fleet.wait_for_caches(quorum_formed)?;
+    let recovery = fleet.wait_for_views(quorum_formed)?;
     fleet.servers.start_again(server)?;
     Ok(recovery)
 }
@@ -75,7 +75,7 @@ fn paused_follower(fleet: &mut Fleet) -> Result<CacheRecovery> {
     fleet.servers.server(follower).pause()?;
     change_during(fleet, PAUSE)?;
     fleet.servers.server(follower).resume()?;
-    fleet.wait_for_caches(Instant::now())
+    fleet.wait_for_views(Instant::now())
 }
 
 /// Disconnects all caching clients for `length`. The servers keep running, and the runner still
@@ -84,7 +84,7 @@ fn outage(fleet: &mut Fleet, length: Duration) -> Result<CacheRecovery> {
     fleet.servers.begin_outage();
     change_during(fleet, length)?;
     fleet.servers.end_outage()?;
-    fleet.wait_for_caches(Instant::now())
+    fleet.wait_for_views(Instant::now())
 }
 
 /// Changes nodes, and waits for the rest of the time.
@@ -98,5 +98,5 @@ fn change_during(fleet: &mut Fleet, time: Duration) -> Result<()> {
 fn burst(fleet: &mut Fleet) -> Result<CacheRecovery> {
     let began = Instant::now();
     fleet.tree.burst(fleet.servers.admin_client()?)?;
-    fleet.wait_for_caches(began)
+    fleet.wait_for_views(began)
 }

@@ -73,7 +73,7 @@ impl Fleet {
     fn add_client(&mut self) -> Result<()> {
         self.process.ask("add")?;
         self.size += 1;
-        if let CacheRecovery::StillWrong(_) = self.wait_for_caches(Instant::now())? {
+        if let CacheRecovery::StillWrong(_) = self.wait_for_views(Instant::now())? {
             return Err(format!("the cache of client {} was not filled in {RECOVERY_TIMEOUT:?}", self.size).into());
         }
         Ok(())
@@ -83,13 +83,13 @@ impl Fleet {
     pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<CacheRecovery>) -> Result<Figures> {
         // Reading the counters resets them.
         self.process.ask("counts")?;
-        let requests_before = self.servers.traffic.frames();
+        let requests_before = self.servers.traffic.client_frames();
         let bytes_before = self.servers.traffic.bytes();
 
         let views = event(self)?;
         let has_recovered = self.wait_for_recovery()?;
 
-        let requests = self.servers.traffic.frames() - requests_before;
+        let requests = self.servers.traffic.client_frames() - requests_before;
         let bytes = self.servers.traffic.bytes() - bytes_before;
         let [locks_lost, presumed_lost, failed_calls, slowest_us] = self.process.ask("counts")?[..] else {
             return Err("the client did not answer with four counts".into());
@@ -114,7 +114,7 @@ impl Fleet {
     /// Waits until all views show what was written. The time counts from `since`.
     ///
     /// This polls `views`, because the command `caches` hashes every node, and delays the clients.
-    pub(super) fn wait_for_caches(&mut self, since: Instant) -> Result<CacheRecovery> {
+    pub(super) fn wait_for_views(&mut self, since: Instant) -> Result<CacheRecovery> {
         loop {
             match self.count_wrong("views")? {
                 0 => return Ok(CacheRecovery::UpToDateAfter(since.elapsed())),
@@ -136,9 +136,9 @@ impl Fleet {
     fn wait_for_recovery(&mut self) -> Result<bool> {
         let began = Instant::now();
         while began.elapsed() < RECOVERY_TIMEOUT {
-            let before = self.servers.traffic.frames();
+            let before = self.servers.traffic.client_frames();
             thread::sleep(QUIET_TIME);
-            let requests = self.servers.traffic.frames() - before;
+            let requests = self.servers.traffic.client_frames() - before;
             if requests <= QUIET_REQUESTS * self.size as u64 && self.is_healthy()? {
                 return Ok(true);
             }
