@@ -141,8 +141,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Whether the session resends a watched read that is lost. Only then can it detect one that
-    /// keeps causing disconnects. Set when a read is lost, until the mirror has caught up.
+    /// Whether reads that set a watch are resent after a disconnect, so that the session can count
+    /// how often each is lost. See [`reads`].
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
@@ -226,10 +226,10 @@ impl Engine {
             // if it has nothing to retry.
             Input::BackoffOver => {
                 self.add_recursive_watch_if_missing();
-                self.shared.change(|state| state.mirror.retry_refused());
+                self.shared.change(|state| state.mirror.retry_all_refused_reads());
             }
-            // Retries only the reads that failed with `NoAuth`.
-            Input::EarlyRetryRequested => self.shared.with(|state| state.mirror.retry_denied()),
+            // This only queues reads, so there is no new view to publish.
+            Input::EarlyRetryRequested => self.shared.with(|state| state.mirror.retry_no_auth_reads()),
             // `send_reads` runs after every input, and is no longer held back.
             Input::ThrottlePauseOver => {}
             // The view now shows the removals without the new nodes, so it is stale.

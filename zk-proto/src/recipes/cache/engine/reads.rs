@@ -102,6 +102,11 @@ impl Engine {
         }
     }
 
+    /// Called when the mirror has caught up, so that no lost read is left.
+    pub(super) fn stop_counting_lost_reads(&mut self) {
+        self.resend_watched_reads = false;
+    }
+
     /// Converts a probe's answer into one for the read that it replaced, and queues that read again
     /// if it may succeed now.
     fn handle_probe_answer(&mut self, pending: &PendingRead, answer: Answer) -> Answer {

@@ -4,8 +4,13 @@
 //! replies arrive in batches, and callers see each batch as one change. After the last one, the
 //! cache is up to date.
 //!
-//! After each batch, this file also schedules retries for refused reads, and decides whether one
-//! recursive watch should replace the one-shot watches.
+//! A batch can have two more effects:
+//!
+//! * **Retries.** If a read fails with `NoAuth`, the cache retries it after a back-off. A program
+//!   that adds credentials or calls the cache's `synced` meanwhile triggers an *early retry*.
+//! * **Another kind of watch.** The cache uses either one recursive watch, or one-shot watches on
+//!   each node. If it was not allowed to watch the root, it has *fallen back* to one-shot watches.
+//!   Once a reply shows that the root is readable, it tries the recursive watch again.
 
 use super::{
     Engine,
@@ -50,8 +55,7 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // Resending lets the session count how often a read is lost. No lost read is left.
-            self.resend_watched_reads = false;
+            self.stop_counting_lost_reads();
         }
         self.schedule_retries(&summary);
         self.adjust_watch(&summary);
@@ -62,22 +66,18 @@ impl Engine {
             match &reply.answer {
                 // Further reads would fail too, until the next connection.
                 Answer::Lost if reply.connection_number == self.connection_number => self.is_connected = false,
-                Answer::Refused(Error::Server(ErrorCode::NoAuth)) => {
-                    let path: &str = &reply.pending.path;
-                    if *path == *self.root {
-                        // Callers of `synced` that wait for this retry now return the error.
-                        self.retry_trigger.report_failed_read();
-                    }
-                    self.listen_for_early_retry();
-                }
+                Answer::Refused(Error::Server(ErrorCode::NoAuth)) => self.handle_no_auth(&reply.pending.path),
                 _ => {}
             }
         }
     }
 
-    /// Sets `early_retry`, which retries denied reads without waiting for the back-off. It
-    /// completes when the program calls the cache's `synced`, or adds credentials.
-    fn listen_for_early_retry(&mut self) {
+    fn handle_no_auth(&mut self, path: &str) {
+        if *path == *self.root {
+            // If this read was an early retry, the `synced` call that triggered it now fails.
+            self.retry_trigger.report_failed_read();
+        }
+        // Listen for the next trigger.
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
             let retry_trigger = self.retry_trigger.clone();
@@ -139,18 +139,18 @@ impl Engine {
         }
     }
 
-    /// Returns whether the engine uses one-shot watches, and has a reason to stop doing so.
+    /// Returns whether these replies are a reason to switch from one-shot watches.
     fn should_try_recursive_watch(&self, summary: &ReplySummary) -> bool {
         if !matches!(self.watch, Watch::PerNode(_)) {
             return false;
         }
         match self.fallback_reason {
-            // A `ChildrenCache` starts with one-shot watches by choice. But with them, it would
-            // reread a long child list for every new or deleted child.
+            // Not a fallback: a `ChildrenCache` starts with one-shot watches. But with them, it
+            // would reread a long child list for every new or deleted child.
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            // The server has no recursive watches, or a timer decides when to try one again.
+            // No reply can show that one of these reasons has ended.
             Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }

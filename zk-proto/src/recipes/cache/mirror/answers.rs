@@ -32,7 +32,7 @@ use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
-        let Some(sent) = self.pending_reads.take_sent(&pending) else { return };
+        let Some(sent) = self.pending_reads.end_flight(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
             return self.retry_read(&pending, &answer);
         }
@@ -58,10 +58,10 @@ impl Mirror {
             // resync, even a finished one, so that the cache is stale until the read is answered. A
             // lost read does not need this, because the reconnect starts a new resync.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
+        } else {
+            self.pending_reads.requeue(pending);
         }
         self.update_removals();
-        // This does nothing if the read was queued above.
-        self.pending_reads.requeue(pending);
     }
 
     /// Applies the delayed removals whose wait is over.
@@ -80,7 +80,7 @@ impl Mirror {
     fn finish_addition(&mut self, pending: &PendingRead, sent: &SentRead) {
         self.pending_reads.end_addition(pending);
         if sent.is_outdated && self.may_add_node(&pending.path, pending.read_kind) {
-            self.pending_reads.restore_addition(pending);
+            self.pending_reads.begin_addition(pending);
         }
     }
 
@@ -137,7 +137,7 @@ impl Mirror {
         // for the whole tree, which sends no event. Skip this if the read is part of a
         // resync, because the resync has just read the root.
         let is_newly_denied = error == NO_AUTH && before.is_none();
-        if is_newly_denied && !sent.blocks_resync && self.root_error().is_none() {
+        if is_newly_denied && !sent.follow_ups_block_resync && self.root_error().is_none() {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }
         if before != Some(error) {
@@ -146,7 +146,7 @@ impl Mirror {
     }
 
     fn apply_absence(&mut self, path: &Arc<str>, read_kind: ReadKind, sent: &SentRead) {
-        if sent.blocks_removal {
+        if sent.is_awaited {
             // The removal of `/old` was waiting for this read of `/new`, but `/new` is gone too. A
             // third node may have replaced it, so let the removal wait for later reads as well.
             self.pending_reads.additions.extend_wait();

@@ -55,7 +55,7 @@ impl Mirror {
         let is_list_outdated = is_list_resynced && !stored.list.is_current_for(stat);
 
         if is_list_outdated && self.scope.includes_children_of(path) {
-            // No event has reported this change, so forget the list's watch too.
+            // Mark the list as unread and unwatched: no watch has reported this change.
             stored.list.reset(stat);
             self.queue_read(path, ReadKind::Children);
         }

@@ -16,37 +16,32 @@ use super::{
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of the node at `path`. `stat` is that node's, or `None` if the read
-    /// `sent` has asked only for the names.
+    /// Applies the child list of the node at `path`. `stat` is that node's, or `None` if the
+    /// request asked only for names.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // If an event or a resync (a reread of the tree) has followed the request, another list
         // will follow. This one is still useful if it has a `stat`, whose `czxid` shows whether
         // `path` was recreated.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let is_node_new = match (self.nodes.get(path), stat) {
-            (None, _) => true,
-            (Some(stored), Some(stat)) => stored.node.stat.czxid != stat.czxid,
-            // Recreating the node would have caused an event, and so outdated the list.
-            (Some(_), None) if is_list_current => false,
-            // The node may have been recreated, so wait for the next list.
-            (Some(_), None) => return,
-        };
-        if is_node_new {
-            // A parent must be stored before its children.
-            match stat {
-                // A `ChildrenCache` hides its root, and so can store it without reading its data.
-                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
-                _ => {
-                    // Discard the list. The children are listed again once the node is read.
-                    self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
-                    return;
-                }
-            }
+        let stored = self.nodes.get(path);
+        if stored.is_some() && stat.is_none() && !is_list_current {
+            return;
+        }
+        // A current list needs no `stat` for this: recreating the node would have caused an event.
+        let is_unknown_or_recreated =
+            stored.is_none_or(|stored| stat.is_some_and(|stat| stat.czxid != stored.node.stat.czxid));
+        if is_unknown_or_recreated {
+            // A parent must be stored before its children. The `stat` is enough for the hidden root
+            // of a `ChildrenCache`. Any other node must be read first, and is then listed again.
+            let Some(root_stat) = stat.filter(|_| self.scope.is_hidden_root(path)) else {
+                return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
+            };
+            self.store_hidden_root(root_stat);
         }
         if is_list_current {
             self.mark_listed(path, stat);
         }
-        self.reconcile_children(path, names, is_node_new, sent);
+        self.reconcile_children(path, names, is_unknown_or_recreated, sent);
     }
 
     /// Stores a root whose data is never read. Keeps the children of an earlier root, for
@@ -59,7 +54,7 @@ impl Mirror {
 
     fn mark_listed(&mut self, path: &str, stat: Option<&Stat>) {
         let Some(stored) = self.nodes.get_mut(path) else { return };
-        stored.list.mark_applied(stat, self.pending_reads.resync_id());
+        stored.list.mark_listed(stat, self.pending_reads.resync_id());
         if let Some(stat) = stat {
             // The listing succeeded, so this version of the node's ACL allows reading.
             stored.acl_version = stat.aversion;
@@ -68,7 +63,7 @@ impl Mirror {
 
     /// Queues reads of the new children. Deleted children wait in `removals` for those reads: if
     /// `/service/new` has replaced `/service/old`, callers always see at least one of them.
-    fn reconcile_children(&mut self, path: &str, names: &Children, is_node_new: bool, sent: &SentRead) {
+    fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
         let sorted_stored: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
@@ -80,7 +75,7 @@ impl Mirror {
             child.push_str(name);
             let is_new = sorted_stored.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
             // A listed child was recreated if its parent was, or if it was seen deleted earlier.
-            let needs_read = is_new || is_node_new || self.removals.contains(&child);
+            let needs_read = is_new || is_parent_new || self.removals.contains(&child);
             // The parent is in the cache's scope, so only the child has to be tested.
             if needs_read && self.scope.includes_given_parent(&child) {
                 self.pending_reads.queue_follow_up(child.as_str().into(), ReadKind::Node, sent);

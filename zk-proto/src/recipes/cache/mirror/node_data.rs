@@ -1,14 +1,11 @@
 //! Stores a node that a cache has read, and decides whether to list its children.
 //!
-//! Suppose that the data of `/a` arrives, and its `Stat` shows three children. The first time, the
-//! cache must list them. If it rereads `/a` because the data was set, it need not: a watch has kept
-//! the list current.
+//! The `Stat` of `/a` shows how many children it has, but not their names. So:
 //!
-//! Events can be missed, as during a disconnect. The cache then starts a *resync*, a reread of the
-//! tree, and checks each child list once more.
-//!
-//! If `/new` replaces `/old`, callers should see both changes at once. So the removal of `/old` is
-//! [delayed](super::removals), and `/new` stays hidden meanwhile.
+//! 1. The cache reads `/a` for the first time. The `Stat` shows three children, so it lists them.
+//! 2. `/a` is set, and the cache rereads it. It needs no list: a watch reports changed children.
+//! 3. After a disconnect, events may be missing. The cache rereads the whole tree (a *resync*), and
+//!    lists the children of `/a` again. The first load counts as a resync too.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -20,8 +17,40 @@ use super::{
 };
 use crate::{record::Stat, request::Children};
 
+/// What the cache knows of the children of a node whose data it has just read.
+enum ChildList {
+    /// They were listed in this resync, and the recursive watch reports each change.
+    HasRecursiveWatch,
+    /// They were listed in this resync, and the one-shot watch has not fired.
+    HasOneShotWatch,
+    /// There are none, and none are cached, because the node is new.
+    EmptyFromStart,
+    /// There are none now, so any cached children must be removed.
+    Empty,
+    Unknown,
+}
+
+impl ChildList {
+    fn of(stored: &StoredNode, is_new: bool, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
+        let is_list_resynced = stored.list.checked_in_resync == resync_id;
+        let is_leaf = stat.num_children == 0;
+        match watch_mode {
+            WatchMode::Recursive if is_list_resynced => Self::HasRecursiveWatch,
+            WatchMode::Recursive if is_leaf && is_new => Self::EmptyFromStart,
+            WatchMode::Recursive if is_leaf => Self::Empty,
+            WatchMode::Recursive => Self::Unknown,
+            // Only a listing sets a one-shot child watch, so even a leaf needs one.
+            WatchMode::PerNode if !stored.list.is_watched => Self::Unknown,
+            // One-shot events name no child, so use this `Stat` as a newer, empty list.
+            WatchMode::PerNode if is_leaf => Self::Empty,
+            WatchMode::PerNode if is_list_resynced => Self::HasOneShotWatch,
+            WatchMode::PerNode => Self::Unknown,
+        }
+    }
+}
+
 impl Mirror {
-    /// Stores `node`, the reply to the read `sent`, and queues a read of its children if needed.
+    /// Stores `node`, which a read has returned, and queues a listing of its children if needed.
     pub(super) fn apply_node(&mut self, path: &Arc<str>, node: CachedNode, sent: &SentRead) {
         let stat = node.stat;
         if *path != self.scope.root && !self.nodes.has_parent(path) {
@@ -29,7 +58,7 @@ impl Mirror {
             // list triggers another read of this node.
             return;
         }
-        // The node exists, so a delayed removal is obsolete.
+        // An earlier reply may have scheduled the node's removal, but it exists.
         self.removals.cancel(path);
 
         // Another `czxid` means that the node was recreated, so remove the old subtree first.
@@ -45,10 +74,14 @@ impl Mirror {
         let is_new = matches!(entry, Entry::Vacant(_));
         let stored = match entry {
             Entry::Vacant(place) => {
-                // A node that the scope hides is still stored, as the parent of its children. A
-                // recreated node is shown at once, or its path would disappear.
-                let is_visible =
-                    self.scope.shows(path) && (replaces_visible_node || !self.removals.hide_if_waiting(path));
+                // A node that the scope hides is still stored, as the parent of its children.
+                let mut is_visible = self.scope.shows(path);
+                // If `/new` replaces `/old`, callers see both changes at once: `/new` is hidden
+                // until `/old` is removed. Hiding a recreated node would make its path disappear.
+                if is_visible && !replaces_visible_node && self.removals.is_any_waiting() {
+                    self.removals.show_after_wait(path);
+                    is_visible = false;
+                }
                 if is_visible {
                     self.changed.push(path.clone());
                 }
@@ -69,62 +102,22 @@ impl Mirror {
             // A newer resync reads this node again, and lists its children then.
             return;
         }
-        let list = ChildList::of(stored, &stat, self.watch_mode, resync_id);
-        if is_new && list == ChildList::Empty {
-            // Fast path: there is no child to read or remove. If the node may have changed since
-            // `sent`, it is reread, and that reply decides.
-            if !sent.is_outdated {
-                stored.list.mark_applied(Some(&stat), resync_id);
+        match ChildList::of(stored, is_new, &stat, self.watch_mode, resync_id) {
+            // The two most common cases come first, to save the call of the scope's filter.
+            ChildList::HasRecursiveWatch => {}
+            ChildList::EmptyFromStart => {
+                // After an event during its flight, the read is resent, and that reply decides.
+                if !sent.is_outdated {
+                    stored.list.mark_listed(Some(&stat), resync_id);
+                }
             }
-            return;
-        }
-        if list == ChildList::HasRecursiveWatch || !self.scope.includes_children_of(path) {
-            return;
-        }
-        match list {
-            ChildList::HasRecursiveWatch | ChildList::HasOneShotWatch => {}
+            _ if !self.scope.includes_children_of(path) => {}
+            ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
-            ChildList::NeedsRead => {
-                stored.list.expect_listing(&stat);
+            ChildList::Unknown => {
+                stored.list.mark_needs_listing(&stat);
                 self.pending_reads.queue_follow_up(path.clone(), ReadKind::Children, sent);
             }
-        }
-    }
-}
-
-/// What the mirror knows of the children of a node whose data it has just read.
-#[derive(PartialEq, Eq)]
-enum ChildList {
-    /// They were listed in this resync, and the recursive watch reports each change.
-    HasRecursiveWatch,
-    /// They were listed in this resync, and the one-shot watch has not fired.
-    HasOneShotWatch,
-    /// The `Stat` shows none, and no request is needed to set a watch.
-    Empty,
-    NeedsRead,
-}
-
-impl ChildList {
-    fn of(stored: &StoredNode, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
-        let is_listed = stored.list.checked_in_resync == resync_id;
-        // A recursive watch names each created or deleted child, so one listing is enough, and the
-        // `Stat` adds nothing to it.
-        if is_listed && watch_mode == WatchMode::Recursive {
-            return Self::HasRecursiveWatch;
-        }
-        if watch_mode == WatchMode::Recursive {
-            return if stat.num_children == 0 { Self::Empty } else { Self::NeedsRead };
-        }
-        if !stored.list.is_watched {
-            // Only a listing sets a one-shot child watch, so even an empty list must be read.
-            Self::NeedsRead
-        } else if stat.num_children == 0 {
-            // One-shot events name no child, so use this `Stat` as a newer, empty list.
-            Self::Empty
-        } else if is_listed {
-            Self::HasOneShotWatch
-        } else {
-            Self::NeedsRead
         }
     }
 }

@@ -59,12 +59,14 @@ impl StoredNode {
     }
 }
 
+/// How current the cache's knowledge of a node's children is. The names are not stored: the cache
+/// uses a `getChildren` reply to read the new children and remove the missing ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChildListState {
-    /// The counters that came with the list, or else those from when it was requested.
+    /// From the `Stat` in that reply. If it has none, from the `Stat` that led to the request.
     counters: ChildCounters,
-    /// Whether the list for these `counters` was received and applied.
-    is_applied: bool,
+    /// Whether the cache has handled the child list for these `counters`.
+    is_listed: bool,
     /// Whether the list has set a watch that has not fired yet.
     pub(super) is_watched: bool,
     /// The last resync (comparison of the whole tree with the server) that found the list complete.
@@ -88,35 +90,34 @@ impl ChildCounters {
 }
 
 impl ChildListState {
-    /// Returns whether a list was applied, and `stat` shows no change of the children since.
+    /// Returns whether the children were listed, and `stat` shows no change of them since.
     pub(super) fn is_current_for(&self, stat: &Stat) -> bool {
-        self.is_applied && self.counters == ChildCounters::of(stat)
+        self.is_listed && self.counters == ChildCounters::of(stat)
     }
 
     pub(super) fn child_count(&self) -> i32 {
         self.counters.num_children
     }
 
-    /// Notes that a new list is needed. It may arrive without a `Stat`, so this keeps the counters.
-    pub(super) fn expect_listing(&mut self, stat: &Stat) {
+    /// The new list may arrive without a `Stat`, so this stores the counters of `stat` now.
+    pub(super) fn mark_needs_listing(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
-        self.is_applied = false;
+        self.is_listed = false;
     }
 
-    /// As `expect_listing`, but also forgets the list's watch and last check. Used when the node
-    /// may have children that no event has reported.
+    /// As `mark_needs_listing`, but also forgets the list's watch and last check. Used when the
+    /// node may have children that no event has reported.
     pub(super) fn reset(&mut self, stat: &Stat) {
         *self = Self::default();
-        self.expect_listing(stat);
+        self.mark_needs_listing(stat);
     }
 
-    /// Notes that the list was applied. `stat` is that of the node at that time, if it came with
-    /// the list.
-    pub(super) fn mark_applied(&mut self, stat: Option<&Stat>, resync_id: u32) {
+    /// Notes that the children are known and watched. `stat` is the node's, if the reply had one.
+    pub(super) fn mark_listed(&mut self, stat: Option<&Stat>, resync_id: u32) {
         if let Some(stat) = stat {
             self.counters = ChildCounters::of(stat);
         }
-        self.is_applied = true;
+        self.is_listed = true;
         self.is_watched = true;
         self.checked_in_resync = resync_id;
     }

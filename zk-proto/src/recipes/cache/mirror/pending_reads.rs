@@ -4,17 +4,19 @@
 //! read as outdated, and it is resent once after its reply. So there is at most one read for each
 //! path and [`ReadKind`].
 //!
-//! This file also records what waits for each read. After a disconnect, the cache rereads the tree
-//! (a *resync*), and is stale until those reads are answered.
+//! A reply can trigger *follow-ups*: a child list, for example, triggers reads of the new children.
+//! Two things wait for reads, and then for their follow-ups too:
 //!
-//! The removal of a node can wait too. If `/new` replaces `/old`, callers must not see a cache with
-//! neither. A read that may add a node, such as that of `/new`, is an *addition*. `/old` stays
-//! until the additions that are already pending are answered.
+//! * **A resync.** After a disconnect, the cache rereads the tree. These reads *block* the resync:
+//!   the cache is stale until they are answered.
+//! * **A removal.** A read that may add a node is an *addition*. Suppose that `/old` is deleted
+//!   while `/new` is being read. Callers must not see a cache with neither, so `/old` stays until
+//!   that read is answered: the addition is *awaited*. One that is queued later is not.
 //!
 //! The life of a read:
 //!
 //! 1. A `queue_*` method queues it, and `take_next` puts it in flight.
-//! 2. When the reply arrives, `take_sent` ends the flight. A lost read skips to `requeue`.
+//! 2. When the reply arrives, `end_flight` is called. A lost read skips to `requeue`.
 //! 3. `end_addition` and `stop_blocking_resync` release what has waited for the read.
 //! 4. An outdated read returns to the queue with `requeue`. Any other ends with `remove_if_done`.
 
@@ -55,10 +57,9 @@ pub(super) struct SentRead {
     pub(super) resync_id: u32,
     /// Whether the node may have changed since, so that the read has to be repeated.
     pub(super) is_outdated: bool,
-    /// Whether the resync must wait for the reads that follow from the reply.
-    pub(super) blocks_resync: bool,
-    /// Whether removals wait for it, and for the reads that follow from its reply.
-    pub(super) blocks_removal: bool,
+    pub(super) follow_ups_block_resync: bool,
+    /// Whether the read is an addition for which a removal waits.
+    pub(super) is_awaited: bool,
 }
 
 impl PendingReads {
@@ -135,19 +136,17 @@ impl PendingReads {
         self.table.schedule(index);
     }
 
-    /// Queues a read that the reply to `cause` has triggered, such as that of a newly listed child.
-    /// A resync or removal that has waited for `cause` waits for this read too.
+    /// Queues a read that the reply to `cause` has triggered.
     pub(super) fn queue_follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &SentRead) {
         let index = self.table.find_or_insert(path, read_kind);
         let Some(entry) = self.table.at(index) else { return };
         // A `cause` that predates the resync will be resent, and only its next reply counts.
         let is_cause_current = cause.resync_id == self.resync_id;
-        if cause.blocks_resync && is_cause_current {
+        if cause.follow_ups_block_resync && is_cause_current {
             entry.block_resync(&mut self.resync_blockers);
         }
-        // Any follow-up may find a new node. `insert_awaited` makes it block the removals that are
-        // already waiting, whereas `insert` blocks only later ones.
-        if cause.blocks_removal {
+        // Any follow-up may find a new node, so it is an addition.
+        if cause.is_awaited {
             self.additions.insert_awaited(&mut entry.addition);
         } else {
             self.additions.insert(&mut entry.addition);
@@ -171,8 +170,8 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. A read of a deleted node sends a request only if
-    /// `force_request` is set.
+    /// Takes the next read to send. A read of a node that an event has reported as deleted needs no
+    /// request. `Mirror::take_reads` sets `force_request` if it needs the round trip anyway.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
@@ -188,16 +187,16 @@ impl PendingReads {
         Some(PendingRead { path: entry.path.clone(), read_kind: entry.read_kind, expected, index })
     }
 
-    /// Ends the in-flight state of a read whose reply has arrived, and returns that state.
-    pub(super) fn take_sent(&mut self, pending: &PendingRead) -> Option<SentRead> {
+    /// Notes that the reply has arrived. The read stays in the table.
+    pub(super) fn end_flight(&mut self, pending: &PendingRead) -> Option<SentRead> {
         let entry = self.table.at(pending.index)?;
         let InFlight { resync_id, is_outdated } = entry.sent.take()?;
-        let blocks_removal = self.additions.is_awaited(entry.addition);
-        let blocks_resync = entry.blocks_resync || self.is_ahead_of_resync(&pending.path);
+        let is_awaited = self.additions.is_awaited(entry.addition);
+        let follow_ups_block_resync = entry.blocks_resync || self.has_overtaken_resync(&pending.path);
         if pending.expected.needs_request() {
             self.in_flight -= 1;
         }
-        Some(SentRead { resync_id, is_outdated, blocks_resync, blocks_removal })
+        Some(SentRead { resync_id, is_outdated, follow_ups_block_resync, is_awaited })
     }
 
     pub(super) fn end_addition(&mut self, pending: &PendingRead) {
@@ -206,8 +205,8 @@ impl PendingReads {
         }
     }
 
-    /// Counts a read again after `end_addition`, because its resend may still add a node.
-    pub(super) fn restore_addition(&mut self, pending: &PendingRead) {
+    /// Counts a read as a new addition, which is not awaited.
+    pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
         }
@@ -232,17 +231,18 @@ impl PendingReads {
         }
     }
 
-    /// Returns whether the resync has yet to read `path` or its parent. If so, the follow-ups of a
-    /// read of `path` block the resync, even if an event has caused that read.
+    /// Returns whether the resync has yet to read `path` or its parent.
     ///
-    /// Normally an event's reads do not block it, or steady changes would keep it from ending. But
-    /// here the resync will skip nodes, which only those follow-ups read:
+    /// Reads that an event has caused normally do not block a resync, or steady changes would keep
+    /// it from ending. But their follow-ups must block it in this case:
     ///
-    /// * An event makes the cache list `/a`. When the resync reads `/a` later, it finds the list up
-    ///   to date, and skips it.
-    /// * An event makes the cache store `/a/b`. When the resync lists `/a` later, it already knows
-    ///   `/a/b`, and reads nothing below it.
-    fn is_ahead_of_resync(&self, path: &str) -> bool {
+    /// 1. An event makes the cache list `/a`. That reveals `/a/b`, whose read is a follow-up.
+    /// 2. The resync reads `/a`, finds its children already listed, and queues nothing.
+    /// 3. Unless the follow-up blocks it, the resync ends without `/a/b`.
+    ///
+    /// The same holds for the parent: if an event has made the cache store `/a/b`, the resync's
+    /// listing of `/a` finds nothing new, and reads nothing below `/a/b`.
+    fn has_overtaken_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }
 

@@ -5,6 +5,9 @@
 //! a reconnect with `start_resync`. A *resync* rereads every node, and the mirror is *complete*
 //! once it has all the answers. Reads are taken in the order in which they were queued.
 //!
+//! The queue holds each read at most once, so a deletion replaces a queued read of its node. A read
+//! that is in flight is not queued again until it is answered.
+//!
 //! With `WatchMode::Recursive`, one watch reports all changes in the tree. With `PerNode`, each
 //! read sets a one-shot watch.
 
@@ -59,7 +62,7 @@ fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) 
     let pending = mirror.take_next_read().expect("a read is queued");
     assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
     let answer = match (answer, mirror.read_mode(&pending)) {
-        (Answer::Children(names, _), ReadMode::NamesOnly(_)) => Answer::Children(names, None),
+        (Answer::Children(names, _), ReadMode::NamesOnly { .. }) => Answer::Children(names, None),
         (answer, _) => answer,
     };
     mirror.handle_answer(pending, answer);
@@ -140,16 +143,15 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 /// Returns a mirror whose resync lacks only the answer for `/r`. That read is queued.
 fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
-    // A resync normally reads the root first. A read of the root that is in flight prevents that.
+    // A resync normally queues the root first. Keep a read of it in flight, so that it comes last.
     mirror.queue_read("/r", ReadKind::Node);
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
-    // Queue: `/r/a`, `/r/a/b`. The next two events leave it as it is. They only explain why these
-    // nodes are `Absent` below: the tree is deleted, and `/r` alone is recreated.
+    // The tree is deleted, and `/r` alone is recreated.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
+    // Queue: `/r/a`, `/r/a/b`. `/r` is still in flight, and joins them only with this answer.
     mirror.handle_answer(in_flight, Answer::Lost);
-    // Queue: `/r/a`, `/r/a/b`, `/r`.
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
@@ -162,10 +164,10 @@ fn resync_waiting_for_the_root() -> Mirror {
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = resync_waiting_for_the_root();
 
-    // The root is deleted, and recreated before the mirror has applied that deletion. So this
-    // `Absent` is outdated, and the mirror has to ask the server.
+    // The root is deleted once more. Queue: `/r`, now as a deletion, which needs no request.
     mirror.queue_deletion("/r");
     let deletion = mirror.take_next_read().unwrap();
+    // It is recreated before the deletion is applied. So the mirror has to ask the server.
     mirror.queue_read("/r", ReadKind::Node);
     mirror.handle_answer(deletion, Answer::Absent);
     assert!(!mirror.is_complete());
@@ -257,7 +259,7 @@ fn a_resync_lists_again_and_accepts_older_states() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
-        // The new leaf `c` is listed to set its child watch. `b` is not: its watch is still set.
+        // The new leaf `c` is listed to set its child watch. Above, `b` still had its watch.
         if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
@@ -296,7 +298,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     assert_eq!(mirror.errors().iter().map(|(path, error)| (&**path, error)).next(), Some(("/r/b", &refused)));
 
     // A retry is refused too. In the next resync `/r/b` is readable, which clears the error.
-    mirror.retry_refused();
+    mirror.retry_all_refused_reads();
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
     mirror.start_resync(MAX_REREAD_BYTES);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
