@@ -148,6 +148,6 @@ pub(crate) fn wait_until_deletable<'a>(
             let stat = exists_after_sync_once(client, session, path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == session && stat.czxid == created))
         };
-        Ok(tracker.wait_to_delete(client, find).await?.is_some())
+        Ok(tracker.find_after_late_writes(client, find).await?.is_some())
     })
 }

@@ -9,7 +9,7 @@
 //! | the reply was lost, or the node has changed | chooses the next step from the node's `Stat` |
 //! | the session has ended | waits for a new one |
 //! | throttling | backs off |
-//! | a *refusal*: an ACL, a quota or a read-only server | reports it, backs off, and keeps watching |
+//! | a *refusal*: an ACL, a quota or a read-only server | reports it, and retries after a back-off or a watch event |
 //! | another permanent error, such as an ephemeral parent | reports it, and stops trying |
 //! | any other error | reports it, and backs off |
 
@@ -74,9 +74,8 @@ impl Reconciler {
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
             }
-            // Unless the task accepts other clients' data, it would overwrite different data
-            // anyway. So it can do without the read.
-            (StepKind::Read, Some(ErrorCode::NoAuth)) if !self.accepts_changes(self.handled_generation) => {
+            // The task would overwrite another client's data anyway, so it can skip the read.
+            (StepKind::Read, Some(ErrorCode::NoAuth)) if self.overwrites_foreign_data() => {
                 self.overwrite_unreadable_node();
             }
             // This arm comes first, because `is_permanent` includes ACL and quota errors.
@@ -127,16 +126,20 @@ impl Reconciler {
     /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
     pub(super) fn fail_on_foreign_node(&mut self) {
         self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
-        // Keep the watch only if a lost create may land late. That create can succeed once the
-        // other node is deleted, which the watch must report.
+        self.unwatch_unless_create_may_be_late();
+    }
+
+    /// A stalled server may still apply a create whose reply was lost. That create can succeed once
+    /// the other node is deleted, so the task must then hear of the deletion.
+    fn unwatch_unless_create_may_be_late(&mut self) {
         match self.spec.lost_creates.oldest_tracker() {
             Some(tracker) => tracker.clear_unless_may_be_late(&self.client, &mut self.node.watcher),
             None => self.node.watcher = None,
         }
     }
 
-    /// Reports `error`, and stops trying until a remaining watch fires, the client reconnects, or
-    /// the caller sets new data or asks for a retry.
+    /// Reports `error`, and stops trying: `Watching` has no retry timer. The task resumes if a
+    /// remaining watch fires, the client reconnects, or the caller sets data or asks for a retry.
     fn fail_and_stop(&mut self, error: &Error) {
         self.publish_failure(error);
         self.phase = Phase::Watching;

@@ -1,11 +1,15 @@
 //! Starts the next step for a `KeptNode`, given the node's latest `Stat` or data.
 //!
-//! If the node is not as the caller wants it, the step is a *repair*: it recreates, replaces or
-//! overwrites the node. Frequent repairs back off, so that two clients cannot fight over a node at
-//! full speed.
+//! Suppose that another client keeps deleting the node:
 //!
-//! Each new value from the caller gets the next *generation* number. `known_data` says which
-//! generation the node last had.
+//! 1. The task finds the node missing, and recreates it at once. Recreating, replacing or
+//!    overwriting the node is a *repair*.
+//! 2. The third repair in a row has to wait, so that the clients do not fight at full speed.
+//! 3. When the delay ends, the task sets `may_repair_without_delay`, and checks the node again. If
+//!    it is still missing, the repair runs at once.
+//!
+//! The *desired data* is what the caller has last set. Each new value gets the next *generation*
+//! number, and `known_data` says which generation the node last had.
 
 use std::time::Duration;
 
@@ -32,7 +36,7 @@ impl Reconciler {
     /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
-        let generation = self.acknowledge_desired_data().generation;
+        let generation = self.load_desired_data().generation;
         let view = LocalView {
             session,
             former_sessions: &self.former_sessions,
@@ -45,17 +49,17 @@ impl Reconciler {
         match (next_action(last_stat.as_ref(), &view), last_stat) {
             (Action::Create, _) | (_, None) => self.recreate(),
             (Action::UpToDate, Some(stat)) => {
-                // A past delay does not count for a later repair.
-                self.has_backed_off = false;
+                // If a delay has just ended, its repair is no longer needed.
+                self.may_repair_without_delay = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
             }
             (Action::Read, Some(stat)) => {
-                self.publish_present_unconfirmed(stat);
+                self.publish_present_with_unconfirmed_data(stat);
                 self.start(StepContext::read);
             }
             (Action::Write, Some(stat)) => {
-                self.publish_present_unconfirmed(stat);
+                self.publish_present_with_unconfirmed_data(stat);
                 self.start_write(stat);
             }
             // In the remaining cases, the node has the wrong owner or mode.
@@ -83,7 +87,7 @@ impl Reconciler {
 
     /// Replaces the node with one that this client creates.
     fn start_take_over(&mut self, current: Stat) {
-        let desired = self.acknowledge_desired_data();
+        let desired = self.load_desired_data();
         self.start(|context| context.take_over(current, desired));
     }
 
@@ -97,11 +101,11 @@ impl Reconciler {
     /// Handles the result of a read. If another client has changed the data, [`OnChange`] decides
     /// whether to overwrite it, or to accept it as the desired data.
     pub(super) fn accept_or_overwrite(&mut self, data: Bytes, stat: Stat) {
-        let desired = self.acknowledge_desired_data();
+        let desired = self.load_desired_data();
         self.node.last_stat = Some(stat);
         let differs = data != desired.data;
-        if differs && !self.accepts_changes(desired.generation) {
-            self.publish_present_unconfirmed(stat);
+        if differs && self.overwrites_foreign_data() {
+            self.publish_present_with_unconfirmed_data(stat);
             return self.repair_or_back_off(|reconciler| reconciler.start_write(stat));
         }
         self.known_data = Some(KnownData { generation: desired.generation, mzxid: stat.mzxid });
@@ -112,11 +116,11 @@ impl Reconciler {
         self.act_on_last_stat();
     }
 
-    /// Returns whether to accept data that another client has written. The caller's latest data
-    /// must already have been written, or accepting would discard it.
-    pub(super) fn accepts_changes(&self, latest_generation: u64) -> bool {
-        self.spec.on_change == OnChange::Accept
-            && self.known_data.is_some_and(|known| known.generation == latest_generation)
+    /// Returns whether to overwrite data that another client has written. Even with `Accept`, the
+    /// caller's latest data must be written once, or it would be lost.
+    pub(super) fn overwrites_foreign_data(&self) -> bool {
+        let has_written_latest = self.known_data.is_some_and(|known| known.generation == self.handled_generation);
+        self.spec.on_change != OnChange::Accept || !has_written_latest
     }
 
     /// Makes `data` the desired data, unless the caller has set new data since `generation`.
@@ -131,11 +135,10 @@ impl Reconciler {
         });
     }
 
-    /// Runs `repair` now, or starts a delay if repairs are too frequent. After the delay, the task
-    /// checks the node again, and gets here with `has_backed_off` if it still needs a repair.
+    /// Runs `repair` now, or starts a delay if repairs are too frequent.
     pub(super) fn repair_or_back_off(&mut self, repair: impl FnOnce(&mut Self)) {
-        if self.has_backed_off {
-            self.has_backed_off = false;
+        if self.may_repair_without_delay {
+            self.may_repair_without_delay = false;
             return repair(self);
         }
         // The delays start over after a quiet period.

@@ -39,7 +39,7 @@ impl Reconciler {
     }
 
     /// Reports that the node exists, although its data may differ from the caller's.
-    pub(super) fn publish_present_unconfirmed(&self, stat: Stat) {
+    pub(super) fn publish_present_with_unconfirmed_data(&self, stat: Stat) {
         if let Some(state) = self.present_state(stat) {
             self.publish(state);
         }

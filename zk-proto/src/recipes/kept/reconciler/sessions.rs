@@ -39,7 +39,7 @@ impl Reconciler {
         self.forget_node_state();
         // Delays of the previous session do not count.
         self.backoff.reset();
-        self.has_backed_off = false;
+        self.may_repair_without_delay = false;
         self.publish(KeptState::Pending);
         // An ephemeral node ends with its session. A persistent one outlives it, so if the task has
         // already seen its data (`known_data`), it probably still exists.
@@ -47,8 +47,8 @@ impl Reconciler {
         if expects_node { self.start_check() } else { self.start_create() }
     }
 
-    /// A unique id in the node's name is derived from the session id, so the name is provisional
-    /// until the first session. This puts the final name into the path, once.
+    /// If the node's name contains a unique id, that id is derived from the first session's. This
+    /// replaces the provisional name in the path, once.
     fn finalize_name(&mut self, session: SessionId) {
         let Some(name) = Arc::make_mut(&mut self.spec).pending_name.take() else { return };
         Arc::make_mut(&mut self.spec).rename(name.finalize(&self.client, Some(session)));
@@ -73,7 +73,7 @@ impl Reconciler {
             // servers have lost their data, they reuse zxids, and an equal one proves nothing.
             known.mzxid = IMPOSSIBLE_MZXID;
         }
-        // A sequential node is ephemeral, so one that is in doubt ends with its session.
+        // Only an `EphemeralSequential` node can be in doubt, and it ends with its session.
         if self.location == Location::InDoubt {
             self.location = Location::NotCreated;
         }

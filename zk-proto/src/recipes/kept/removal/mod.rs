@@ -71,7 +71,7 @@ impl StepContext {
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
         };
         loop {
-            let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
+            let Some(stat) = tracker.find_after_late_writes(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.spec.mode {
                 // The client renews the TTL by writing to this child, which would block the delete.
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
@@ -88,17 +88,17 @@ impl StepContext {
     async fn remove_persistent(&self) -> Result<(), Error> {
         let client = &self.client;
         let lost_creates = &self.spec.lost_creates;
-        let oldest_lost_create = lost_creates.oldest_tracker();
+        let lost_create_tracker = lost_creates.oldest_tracker();
         // A tracker covers all writes since it began. It must cover any lost creates, and the
         // deletes below, which can be lost too.
-        let tracker = oldest_lost_create.unwrap_or_else(|| LateWriteTracker::begin(client));
-        let remove = || async {
+        let tracker = lost_create_tracker.unwrap_or_else(|| LateWriteTracker::begin(client));
+        let delete_once = || async {
             let context = Self { session: wait_for_session(client).await?, ..self.clone() };
             context.delete_if_owned(tracker).await
         };
-        retry_in_any_session(client, remove).await?;
+        retry_in_any_session(client, delete_once).await?;
 
-        if oldest_lost_create.is_none() {
+        if lost_create_tracker.is_none() {
             return Ok(());
         }
         let has_waited = tracker.wait_out_stall(client).await;
@@ -110,7 +110,7 @@ impl StepContext {
         // only if it has the data of a lost create.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
         if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
-            retry_in_any_session(client, remove).await?;
+            retry_in_any_session(client, delete_once).await?;
         }
         Ok(())
     }

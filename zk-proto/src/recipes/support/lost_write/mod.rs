@@ -37,7 +37,7 @@
 //! |---|---|---|---|
 //! | [`LateWriteTracker::resend_with_receipt`], [`LateWriteTracker::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
 //! | [`LateWriteTracker::remove_if_created_late`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
-//! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
+//! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::find_after_late_writes`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
 //! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the outcome may stay unknown |
 //!
 //! A *receipt* is a node that a transaction creates to show that it was applied.

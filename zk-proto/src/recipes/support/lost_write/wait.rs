@@ -36,7 +36,11 @@ impl LateWriteTracker {
     /// the node's `Stat`, or `None` if the node is gone or was replaced during the wait.
     ///
     /// `find` must read the node after a `sync`, and return it only if it is the caller's.
-    pub(crate) async fn wait_to_delete<F>(self, client: &Client, find: impl Fn() -> F) -> Result<Option<Stat>, Error>
+    pub(crate) async fn find_after_late_writes<F>(
+        self,
+        client: &Client,
+        find: impl Fn() -> F,
+    ) -> Result<Option<Stat>, Error>
     where
         F: Future<Output = Result<Option<Stat>, Error>>,
     {
