@@ -109,7 +109,7 @@ impl<W: Clone> Registry<W> {
     /// Returns the lists that may hold the carrier of a carried watch.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // The server has turned out to be 3.9 or later, and still has this watch itself.
+            // The server (3.9 or later, or ClickHouse Keeper) still has this watch itself.
             WatchKind::Persistent if self.server_keeps_persistent_watch(watch.path) => ListSet::EMPTY,
             // The recursive watch has taken its place.
             WatchKind::Persistent => ListSet::of(List::Recursive),
