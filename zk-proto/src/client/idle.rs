@@ -9,9 +9,10 @@
 //! * *Rechecks*. A server sends no events for a node that the client may not read, so recipes poll
 //!   their watched nodes with `exists`.
 //!
-//! The cluster suspends syncs and rechecks until an ACL denies reads. It also injects no faults
-//! into periodic requests. Those requests continue until a test ends, so a fault could come too
-//! late for the client to recover.
+//! The cluster suspends syncs and rechecks with [`Idling::hold_rechecks`], until an ACL denies
+//! reads. From then on they continue until the test ends, so a fault in one could come too late for
+//! the client to recover. The cluster thus injects none into them. It recognizes them with
+//! [`Idling::take_check`] and [`Idling::is_holders_sync`].
 
 use core::fmt;
 use std::sync::{Arc, Weak};

@@ -8,12 +8,14 @@
 //! Most recipes put a GUID in their nodes' names. It ends with a *tag*, a keyed hash of the
 //! parent's path. Other names have no tag, such as those that the program chooses.
 //!
-//! | name | the search recognizes the node by | and leaves it alone while it has |
+//! | node | the search recognizes it by | and leaves it alone while it has |
 //! |---|---|---|
-//! | tagged | its tag | an [`Ownership`] |
-//! | untagged | its [`Place`] and `czxid` | a [`NodeReservation`] |
+//! | tagged name | its tag | an [`Ownership`] |
+//! | work queue's claim | [`Place::ClaimsBelow`], and a tag in its data | an [`Ownership`] |
+//! | untagged, sequential | [`Place::SequentialPrefix`] and its `czxid` | a [`NodeReservation`] |
+//! | untagged, fixed path | [`Place::ReleasedNode`] and its `czxid` | not been released |
 //!
-//! Releasing a node of either kind widens the [`SearchScope`].
+//! Releasing a node of any kind widens the [`SearchScope`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,12 +63,11 @@ impl SearchScope {
 /// Where a recipe has created nodes with untagged names. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// One node, at this path. It is recorded only on its release, so it needs no reservation.
+    /// One node, at this path. It is recorded only on its release.
     ReleasedNode(String),
     /// Sequential nodes, at this path plus a number.
     SequentialPrefix(String),
-    /// The children of this path, with which a work queue's consumers claim entries. Each has a tag
-    /// in its data, and an [`Ownership`].
+    /// The children of this path, with which a work queue's consumers claim entries.
     ClaimsBelow(String),
 }
 
@@ -153,6 +154,7 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
+    /// The caller must cut `name` off after its tag.
     pub(crate) fn new(client: &Client, parent: &str, name: &str) -> Self {
         client.with_ledger(|ledger| ledger.owned_names.insert(name.to_string()));
         Self { shared: client.session_ref.shared.clone(), parent: parent.to_string(), name: name.to_string() }

@@ -8,8 +8,8 @@
 //! The task may run only after the client has reconnected, when the session looks healthy again.
 //! So [`validity`](super::validity) records the last confirmation before the lapse (100 s).
 //!
-//! Lapses from before a guard was held do not affect it. So its task passes `confirmed_when_held`:
-//! the session's latest confirmation at that time.
+//! A guard ignores lapses from before it was acquired. For that, its task passes
+//! `confirmed_when_held`: the time of the latest confirmation when the guard became held.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};
@@ -41,8 +41,8 @@ impl Client {
     /// already recorded the lapse with a cause, keeps that: the session may have recovered since.
     pub(crate) fn record_lapse_cause(&self, confirmed_when_held: Instant) {
         let mut state = self.session_ref.shared.lock();
-        let has_recorded_cause = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held).is_some();
-        if !has_recorded_cause {
+        let is_lapse_recorded = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held).is_some();
+        if !is_lapse_recorded {
             state.recipes.lapses.cause = Some(state.session.lapse_cause(state.now()));
         }
     }

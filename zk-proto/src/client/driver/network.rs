@@ -1,7 +1,7 @@
 //! Runs lookups and dials without an async runtime, on the time of a program's own event loop.
 //!
-//! In each *turn* of that loop, a `PumpDialer` polls these futures to open the links (connections)
-//! that the sans-IO `Machine` asks for.
+//! The sans-IO `Machine` asks for links (connections). A [`Network`] supplies a future for each
+//! lookup and connect, and a `PumpDialer` polls those futures in each *turn* of the loop.
 
 use core::{
     net::SocketAddr,
@@ -50,6 +50,7 @@ pub trait Network: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<Self::Stream>> + Send + 'static;
 }
 
+/// Adapts a [`Network`] to the [`Dialer`] that a `PumpDialer` uses.
 #[derive(Clone)]
 pub(super) struct NetworkDialer<N> {
     pub(super) network: N,

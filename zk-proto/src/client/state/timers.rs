@@ -39,8 +39,10 @@ struct Timer {
     waker: Option<Waker>,
 }
 
-/// When a timer fires. As the timer advances, this changes to `In`, then `At`, then `Fired`.
-/// `Lapse` changes directly to `Fired`.
+/// When a timer fires. This changes as the timer advances:
+///
+/// * `Recheck`, `CacheRecheck` or `Suspended` → `In` → `At` → `Fired`, from any step on.
+/// * `Lapse` → `Fired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// This long after the driver next passes in the time.
@@ -48,8 +50,8 @@ pub(crate) enum When {
     /// This long after the timer has reached the front of the `RecheckQueue`.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     Recheck(Duration),
-    /// As `Recheck`, but caches join the queue one at a time. So a lock's recheck that comes after
-    /// 100 caches waits for only one of them.
+    /// As `Recheck`, but at most one cache is in the queue, and the others wait outside it. So a
+    /// lock's recheck that comes after 100 caches waits for only one of them.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     CacheRecheck(Duration),
     /// A recheck that a test cluster holds back. Fires this long after `Timers::resume_suspended`.

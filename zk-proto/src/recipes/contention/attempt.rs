@@ -53,6 +53,7 @@ impl ContenderQueue {
             None
         };
         let (own, first_list) = self.create_and_list(session, &prefix).await?;
+        // The node now exists, so later tries find it in the queue.
         drop(pending_try);
 
         // List again if the first list has failed, or may predate the node because the create was
@@ -115,10 +116,11 @@ impl ContenderQueue {
 
             let likely_holder = match self.wait_for_node_ahead(&own, &names, predecessor, handover_watches).await? {
                 WaitOutcome::First(watch) => return Ok(JoinOutcome::First(Acquired { own, watch: Some(watch) })),
+                // The deleted node may have been a waiter and not the holder.
                 WaitOutcome::ListAgain => None,
+                // Fast handover: `own` is probably next, so set its watches along with the list.
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
             };
-            // List again, because the deleted node may have been a waiter and not the holder.
             let (listed, new_watches) =
                 join(self.list(session, &own), self.watch_for_handover(&own, likely_holder)).await;
             let Some(listed) = listed? else { return Ok(already_deleted(own)) };
@@ -145,10 +147,10 @@ impl ContenderQueue {
             }
             // Only the holder is ahead, so its deletion can grant the lock.
             Some(Ahead::Only(predecessor)) => self.wait_as_next(own, predecessor, handover_watches).await,
-            // Once `second` is deleted, `predecessor` probably holds the lock.
-            Some(Ahead::Several { predecessor, second }) => {
+            // Once the second node ahead is deleted, `predecessor` probably holds the lock.
+            Some(Ahead::Several { predecessor, before_predecessor }) => {
                 drop(handover_watches);
-                self.wait_for_second(own, predecessor, second).await
+                self.wait_for_second(own, predecessor, before_predecessor).await
             }
         }
     }

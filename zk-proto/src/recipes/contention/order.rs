@@ -51,14 +51,14 @@ impl Number {
 
     /// Returns the number for the node that replaces this one when a write lock is downgraded.
     ///
-    /// That is normally the same number. But at `i32::MAX`, the waiters have that number too, and
-    /// the newer node would be ordered behind them. So it gets a lower number.
+    /// The client picks that number itself, normally the same one. But at `i32::MAX`, the waiters
+    /// have it too, and the newer node would be ordered behind them. So it gets a lower number.
     pub(crate) fn after_downgrade(self) -> Self {
         if self.comparison_value() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }
 
-    /// Returns how far this number is behind `other`: negative if it comes first, and zero if the
-    /// two count as equal.
+    /// Returns `self - other`, wrapping: negative if `self` comes first, and zero if the two count
+    /// as equal.
     pub(crate) fn offset_from(self, other: Self) -> i32 {
         if self.has_ambiguous_sign || other.has_ambiguous_sign {
             0
@@ -126,14 +126,14 @@ pub(crate) fn place<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     nearest_lower(own.number, contenders).map_or(Place::First, Place::After)
 }
 
-/// The nearest nodes ahead of a waiter: its `predecessor`, and the `second` node ahead, if any.
+/// The nearest one or two nodes ahead of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ahead<'a> {
     /// This node is the only one ahead.
     Only(&'a str),
     Several {
         predecessor: &'a str,
-        second: &'a str,
+        before_predecessor: &'a str,
     },
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     let Place::After(predecessor) = place(own, contenders.clone()) else { return None };
     match place(own, contenders.filter(|other| other.name != predecessor)) {
         Place::First => Some(Ahead::Only(predecessor)),
-        Place::After(second) => Some(Ahead::Several { predecessor, second }),
+        Place::After(before_predecessor) => Some(Ahead::Several { predecessor, before_predecessor }),
         Place::Missing | Place::Tied(_) => None,
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     recipes::{
         lock::FencingToken,
         support::{
-            parents::ensure_ancestors,
+            parents::ensure_ancestors_of,
             session::{sync_then_read, wait_if_retryable_in_session},
         },
     },
@@ -130,7 +130,7 @@ impl Candidate {
                 Err(Error::Multi(failure)) if is_retryable(&failure) => {
                     let is_parent_missing = stored.is_none() && failure.error == ErrorCode::NoNode;
                     if is_parent_missing {
-                        ensure_ancestors(client, path, self.latch().contenders.acl.as_deref()).await?;
+                        ensure_ancestors_of(client, path, self.latch().contenders.acl.as_deref()).await?;
                     }
                 }
                 // If the reply was lost, the next read shows whether this write was applied.

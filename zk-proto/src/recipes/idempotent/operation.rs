@@ -35,9 +35,9 @@ pub(super) trait Operation: Send + Sync {
         resend_error: Option<ErrorCode>,
     ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
 
-    /// Updates the result of a successful resend, in case a stalled server has delivered the lost
-    /// attempt afterwards. Only a `set_data` without an expected version needs this, because it can
-    /// be applied twice.
+    /// Rereads the `Stat` that a successful resend has returned. It is out of date if a stalled
+    /// server has delivered the lost attempt afterwards. Only a `set_data` without an expected
+    /// version needs this, because it can be applied twice.
     fn refresh(
         &self,
         _retried: RetriedCall<'_>,

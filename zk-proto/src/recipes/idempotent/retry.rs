@@ -67,7 +67,7 @@ pub(super) struct LostAttempt {
 #[derive(Clone, Copy)]
 pub(super) struct ResendOptions {
     pub(super) session: SessionId,
-    /// How many lost connections this write may have caused.
+    /// How many lost connections this write may have caused. The first attempt's counts as 1.
     pub(super) disconnects: u8,
 }
 
@@ -97,10 +97,10 @@ impl<'a> RetriedCall<'a> {
 
     /// Makes the first attempt, and recovers if its reply is lost.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
-        // `send` runs first. `recover` then gets its result, even an error.
+        // `send` runs first. `after_send` then gets its output, even after an error.
         let send = || self.first_attempt(&operation);
-        let recover = |tracker, (start, result)| self.recover_if_lost(&operation, tracker, start, result);
-        with_late_write_tracker(self.client, send, recover).await
+        let after_send = |tracker, (start, result)| self.recover_if_lost(&operation, tracker, start, result);
+        with_late_write_tracker(self.client, send, after_send).await
     }
 
     async fn first_attempt<O: Operation>(self, operation: &O) -> (CallStart, Result<O::Output, Error>) {
@@ -197,7 +197,6 @@ impl<'a> RetriedCall<'a> {
                 Ok(applied) => return Ok(ResendOutcome::Applied(applied)),
                 Err(error) => error,
             };
-            let is_refused_by_server = error.code().is_some();
             match disconnects.count_error(&error) {
                 // Nothing points to this write as the cause, so resend it at once.
                 AttemptError::Lost => {}
@@ -208,8 +207,9 @@ impl<'a> RetriedCall<'a> {
                     let sync = || client.sync(self.path).in_session(session);
                     retry_in_session(client, sync).await.map_err(mark_maybe_applied)?;
                 }
-                // `Other` is any error but a lost connection.
-                AttemptError::Other if !is_refused_by_server => return Err(mark_maybe_applied(error)),
+                // Neither a lost connection nor a server's answer, so the call cannot continue.
+                AttemptError::Other if error.code().is_none() => return Err(mark_maybe_applied(error)),
+                // The server has refused the resend, or the client gives up.
                 AttemptError::Other | AttemptError::LostTooOften => {
                     return Ok(ResendOutcome::Failed { error, disconnects: disconnects.get() });
                 }

@@ -1,21 +1,22 @@
 //! Creates a [`LockGuard`] for a node, and spawns the [`GuardTask`] that updates its status.
 //!
-//! A guard normally starts as `Held`. It starts as `InDoubt` if it is not certain that its node
-//! still exists, and the task then reads the node to find out.
+//! A guard normally starts as `Held`. But suppose that the acquire's last reply arrives, and the
+//! connection breaks before the program polls the acquire again. That guard starts as `InDoubt`,
+//! until its task has read the node on the next connection.
 
 use super::{
     LockGuard,
     abandoned::abandon_lost_guards,
     node::REVOKE_MARKER,
     own_blocker::warn_if_blocked_by_own_guard,
-    shared::{LossReported, SharedState, WorkState},
+    shared::SharedState,
     status::{AfterPresumedLoss, LockStatus, Observation, next_status},
     tracking::GuardTask,
 };
 use crate::{
-    client::Error,
+    client::{Error, Validity},
     recipes::{
-        contention::{Acquired, ContenderQueue, HolderLimit, NamingRules, OwnWatch},
+        contention::{Acquired, ContenderQueue, HolderLimit, NamingRules},
         support::{
             futures::{BoxFuture, first},
             observable::status_channel,
@@ -82,16 +83,27 @@ impl LockGuard {
         Self::start_tracking(acquired, Some(HolderLimit::no_blocker_ahead(naming)), status, AfterPresumedLoss::Recover)
     }
 
-    /// Creates the guard and spawns its task. The guard starts with `status` if the session is
-    /// still connected and known to be alive.
+    /// Creates the guard and spawns its task. `status` is the status as of the acquire's last
+    /// reply. `watch` is set if the acquire has read and watched its own node.
     fn start_tracking(
         Acquired { own, watch }: Acquired,
         holder_limit: Option<HolderLimit>,
         status: LockStatus,
         after_presumed_loss: AfterPresumedLoss,
     ) -> Self {
-        let unboxed_watch = watch.map(|watch| *watch);
-        let (state, watch) = initial_state(&own, unboxed_watch, status, after_presumed_loss);
+        let watch = watch.map(|watch| *watch);
+        let may_have_expired = own.client().is_confirmation_too_old();
+        let validity = own.client().check_validity();
+        let status = match news_since_acquire(&own, &validity, may_have_expired) {
+            Some(observation) => next_status(status, observation, after_presumed_loss),
+            None => status,
+        };
+        let mut state = SharedState::new(status, after_presumed_loss, own.session(), &validity);
+        // Another client asks for a release by writing this marker to the node.
+        state.is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
+        // The watch saves the task its first read, unless an expiry may have deleted the node.
+        let watch = watch.filter(|_| !may_have_expired);
+
         let (publisher, shared) = status_channel(own.client(), state);
         own.client().spawn(|client| GuardTask::new(client, &own, holder_limit, publisher).run(watch));
         Self { shared, own: Some(own), number: None }
@@ -102,53 +114,18 @@ impl LockGuard {
     }
 }
 
-/// Brings the result of an acquire up to date. The program may have polled the acquire long after
-/// its last reply, and the connection or the session may have ended in between.
+/// Returns what has happened to the session since the acquire's last reply, if anything.
 ///
-/// `watch` is set if the acquire has read and watched its own node. Returning it lets the task skip
-/// its first read.
-fn initial_state(
-    own: &OwnNode,
-    watch: Option<OwnWatch>,
-    mut status: LockStatus,
-    after_presumed_loss: AfterPresumedLoss,
-) -> (SharedState, Option<OwnWatch>) {
-    // A session *lapses* when no reply has confirmed it for so long that it may have expired.
-    // A lapse as of the driver's last run puts the new guard in doubt.
-    let may_have_expired = own.client().is_confirmation_too_old();
-    // This call records in the client any lapse up to the present. It does not enter `status`
-    // here: the guard's getters and its task find it in the client, and report a loss.
-    let validity = own.client().record_lapse_and_snapshot();
-    let has_session_ended = validity.session != Some(own.session());
+/// `may_have_expired` means that no server has answered for most of a session timeout. Here that
+/// only causes doubt. The task turns it into a loss, and logs that.
+fn news_since_acquire(own: &OwnNode, validity: &Validity, may_have_expired: bool) -> Option<Observation> {
     // A read-only server also counts as no connection.
     let is_disconnected = validity.connection.is_none();
-    if has_session_ended {
-        status = next_status(status, Observation::SessionEnded, after_presumed_loss);
+    if validity.session != Some(own.session()) {
+        Some(Observation::SessionEnded)
+    } else if is_disconnected || may_have_expired {
+        Some(Observation::Unconfirmed { valid_until: validity.valid_until })
+    } else {
+        None
     }
-    if is_disconnected || may_have_expired {
-        let unconfirmed = Observation::Unconfirmed { valid_until: validity.valid_until };
-        status = next_status(status, unconfirmed, after_presumed_loss);
-    }
-
-    // Another client asks for a release by writing this marker to the node.
-    let is_revoked = watch.as_ref().is_some_and(|watch| watch.data == REVOKE_MARKER);
-    // An expiry would have deleted the node, so the task must then read it again.
-    let usable_watch = watch.filter(|_| !may_have_expired);
-    let state = SharedState {
-        status,
-        after_presumed_loss,
-        session: own.session(),
-        confirmed_connection: validity.connection,
-        // The time of the latest confirmation. The session has survived any earlier lapse.
-        ignore_lapses_before: validity.confirmed,
-        is_revoked,
-        is_abandoned: false,
-        loss_reported: LossReported::default(),
-        deleter: None,
-        // False even for `InDoubt`: the task sets it, and wakes the acquires that check it.
-        has_ever_been_in_doubt: false,
-        has_warned_of_blocking: false,
-        work: WorkState::default(),
-    };
-    (state, usable_watch)
 }

@@ -10,7 +10,7 @@
 //!
 //! Normally a timer wakes the task at 7.5 s: [`sleep_until_lapse`]. But if the process is paused
 //! from 7 s to 9 s, a reply may wake the task before that timer has fired. So that it does not
-//! overlook the lapse, the task checks the clock whenever it wakes: [`already_lapsed`].
+//! overlook the lapse, the task checks the clock whenever it wakes: [`ready_if_lapsed`].
 //!
 //! Both futures stay pending if the guard is already lost. The task of an election's leader keeps
 //! running after a loss, and would otherwise handle the same lapse in a busy loop.
@@ -25,7 +25,7 @@ use crate::client::Error;
 
 /// Completes if it is polled after the lapse. It never wakes the task, so the task must also wait
 /// for [`sleep_until_lapse`].
-pub(super) async fn already_lapsed(publisher: &StatusPublisher) {
+pub(super) async fn ready_if_lapsed(publisher: &StatusPublisher) {
     if publisher.is_lost() {
         return pending().await;
     }

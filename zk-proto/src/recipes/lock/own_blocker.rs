@@ -54,7 +54,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
         // `connection` is `None` while the client is disconnected or its server is read-only.
-        let has_quorum = client.record_lapse_and_snapshot().connection.is_some();
+        let has_quorum = client.check_validity().connection.is_some();
         if has_quorum && is_keeping_node(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
                 let has_warned = shared.has_warned_of_blocking;
@@ -89,7 +89,7 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
         // which the registry yields first.
         let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
-            Some(guard) if guard.shared.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
+            Some(guard) if guard.shared.with(|shared| shared.has_task_seen_doubt) => Poll::Ready(guard),
             _ => Poll::Pending,
         }
     })

@@ -6,8 +6,12 @@
 //! long that the session may have expired, the session *lapses*, and the status becomes
 //! `Lost(Presumed)`. Each change wakes the holder.
 //!
-//! For a lock, that loss is final. An election's leader uses the same guard, but returns to `Held`
-//! if its session and its node have survived.
+//! An election's leader uses the same guard as a lock, with two differences:
+//!
+//! | | lock | leader |
+//! |---|---|---|
+//! | the session and the node survive a lapse | stays lost | `Held` again |
+//! | the server keeps refusing to read the node | stays `InDoubt` | `Lost(Presumed)` after a while |
 
 use super::{
     late_work::warn_of_late_work,
@@ -18,7 +22,7 @@ use super::{
 };
 use crate::{
     Instant,
-    client::Background,
+    client::{Background, Validity},
     recipes::support::{observable::Publisher, report::Report},
 };
 
@@ -34,8 +38,8 @@ pub(super) struct StatusPublisher {
     after_presumed_loss: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
     must_log_loss: bool,
-    /// How long the guard stays valid while the server refuses to read the node. The first refusal
-    /// sets it. Later ones do not extend it, because they do not show that the node exists.
+    /// Set while the server refuses to read the node: the `valid_until` at the first refusal. Later
+    /// refusals do not extend it, because they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     /// The task deletes a surviving node no sooner, so that the holder has time to stop.
@@ -74,7 +78,7 @@ impl StatusPublisher {
         });
         // In these two states the node may still exist, and block the client's next acquire.
         if matches!(status, LockStatus::InDoubt { .. } | PRESUMED_LOST) {
-            self.mark_ever_in_doubt();
+            self.record_doubt();
         }
         status
     }
@@ -87,56 +91,53 @@ impl StatusPublisher {
     }
 
     /// Publishes that a read on the current connection has found the node. It bypasses `publish`,
-    /// because the status and `confirmed_connection` must change together.
-    pub(super) fn publish_confirmed(&mut self) {
+    /// because the status and `node_seen_on_connection` must change together.
+    pub(super) fn publish_node_found(&mut self) {
         self.refusal_deadline = None;
-        let validity = self.client.record_lapse_and_snapshot();
+        let Validity { connection, session_confirmed_at, .. } = self.client.check_validity();
         let mut was_in_doubt = false;
         self.shared.update(|shared| {
             // `LockGuard::status` detects a disconnect by itself. So after a reconnect, the program
             // may have seen `InDoubt` even if this task has never published it.
-            let has_reconnected = shared.confirmed_connection != validity.connection;
+            let has_reconnected = shared.node_seen_on_connection != connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
-            // A leader is recovering, so `detect_lapse` must not report the old lapse again.
-            // `validity.confirmed` is when the session was last known to be alive.
+            // A leader has survived a lapse, so `detect_lapse` must not report that one again.
             if shared.status == PRESUMED_LOST {
-                shared.ignore_lapses_before = validity.confirmed;
+                shared.ignore_lapses_before = session_confirmed_at;
             }
-            shared.confirmed_connection = validity.connection;
+            shared.node_seen_on_connection = connection;
             shared.status = next_status(shared.status, Observation::Confirmed, self.after_presumed_loss);
             was_in_doubt // whether to wake the holder
         });
         if was_in_doubt {
-            self.mark_ever_in_doubt();
+            self.record_doubt();
         }
     }
 
-    /// Handles a read of the node that the server has refused, for example because it is
-    /// overloaded.
+    /// Handles a read of the node that the server has refused, for example under overload.
     pub(super) fn handle_refused_read(&mut self) {
         match self.refusal_deadline {
             // Many holders stop their work when they are in doubt, so tolerate one refusal. The
             // task retries quickly.
             None => self.refusal_deadline = Some(self.valid_until()),
-            Some(deadline) => self.publish_unconfirmed(deadline),
+            Some(deadline) => self.publish_doubt(deadline),
         }
     }
 
-    /// Publishes doubt about the node, or a presumed loss if a leader must stop.
-    pub(super) fn publish_unconfirmed(&mut self, valid_until: Instant) {
-        if self.is_election_guard() && self.must_leader_stop() {
+    /// Publishes `InDoubt`. A lock's holder then decides whether to work past `valid_until`.
+    ///
+    /// A leader may keep leading while in doubt. So once its time is up, it gets `Lost(Presumed)`
+    /// instead, on this call and on each later one.
+    pub(super) fn publish_doubt(&mut self, valid_until: Instant) {
+        if self.is_election_guard() && (self.is_refused_too_long() || self.detect_lapse()) {
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });
         }
     }
 
-    /// A leader may keep working while the status is `InDoubt`. It must stop once the session has
-    /// lapsed, or the server has refused its reads until `refusal_deadline`. Publishing
-    /// `Unconfirmed` would then be wrong: it turns a leader's `Lost(Presumed)` into `InDoubt`.
-    fn must_leader_stop(&self) -> bool {
-        let is_refused_too_long = self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time());
-        is_refused_too_long || self.detect_lapse()
+    fn is_refused_too_long(&self) -> bool {
+        self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time())
     }
 
     /// Publishes that another client has asked the holder to release the lock.
@@ -156,7 +157,7 @@ impl StatusPublisher {
         matches!(self.shared.get().status, LockStatus::Lost(_))
     }
 
-    pub(super) fn earliest_expiry(&self) -> Option<Instant> {
+    pub(super) fn expiry_if_presumed_lost(&self) -> Option<Instant> {
         self.earliest_expiry
     }
 
@@ -168,7 +169,7 @@ impl StatusPublisher {
     /// Returns whether the session has lapsed since the guard became held. Like
     /// `LockGuard::status`, this reads the clock and records a lapse that is due.
     pub(super) fn detect_lapse(&self) -> bool {
-        self.client.record_lapse_and_snapshot().has_lapsed_since(self.shared.get().ignore_lapses_before)
+        self.client.check_validity().has_lapsed_since(self.shared.get().ignore_lapses_before)
     }
 
     pub(super) fn is_final(&self, status: LockStatus) -> bool {
@@ -177,8 +178,8 @@ impl StatusPublisher {
 
     /// Records that the guard has been in doubt at some time. If the same client then waits behind
     /// this guard for long, its acquire logs a [warning](super::own_blocker).
-    fn mark_ever_in_doubt(&self) {
-        let was_marked = self.shared.with(|shared| std::mem::replace(&mut shared.has_ever_been_in_doubt, true));
+    fn record_doubt(&self) {
+        let was_marked = self.shared.with(|shared| std::mem::replace(&mut shared.has_task_seen_doubt, true));
         if !was_marked && !self.is_election_guard() {
             // An acquire that is already waiting now has to start the timer for that warning.
             wake_waiting_acquires(&self.client);

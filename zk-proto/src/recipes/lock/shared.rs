@@ -14,7 +14,7 @@ use std::sync::{
 use super::status::{AfterPresumedLoss, LockStatus, Observation, is_final, next_status};
 use crate::{
     Instant, SessionId,
-    client::Client,
+    client::{Client, Validity},
     recipes::support::observable::{Observable, Status},
 };
 
@@ -30,7 +30,7 @@ pub(super) struct SharedState {
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node. `None` if the client
     /// had no read-write connection when this was recorded.
-    pub(super) confirmed_connection: Option<u64>,
+    pub(super) node_seen_on_connection: Option<u64>,
     /// Lapses from before the guard became held do not affect it.
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
@@ -40,8 +40,8 @@ pub(super) struct SharedState {
     /// Once this is set, the client's next acquire of the same path abandons the node.
     pub(super) loss_reported: LossReported,
     pub(super) deleter: Option<Deleter>,
-    /// Whether the guard has ever been presumed lost, or in doubt (as during a disconnect).
-    pub(super) has_ever_been_in_doubt: bool,
+    /// Whether the task has ever found the guard in doubt or presumed lost.
+    pub(super) has_task_seen_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
     pub(super) has_warned_of_blocking: bool,
     pub(super) work: WorkState,
@@ -57,16 +57,40 @@ pub(super) struct WorkState {
 }
 
 impl SharedState {
+    /// Returns the state of a guard that is acquired now.
+    pub(super) fn new(
+        status: LockStatus,
+        after_presumed_loss: AfterPresumedLoss,
+        session: SessionId,
+        validity: &Validity,
+    ) -> Self {
+        Self {
+            status,
+            after_presumed_loss,
+            session,
+            node_seen_on_connection: validity.connection,
+            // The session has survived any lapse before its latest confirmation.
+            ignore_lapses_before: validity.session_confirmed_at,
+            is_revoked: false,
+            is_abandoned: false,
+            loss_reported: LossReported::default(),
+            deleter: None,
+            has_task_seen_doubt: false,
+            has_warned_of_blocking: false,
+            work: WorkState::default(),
+        }
+    }
+
     /// Returns the status that the task will publish once it has caught up with the client.
     ///
     /// It applies what the client already knows, in the order in which the task would handle it.
-    /// As a side effect, the client may [record a lapse](Client::record_lapse_and_snapshot).
+    /// As a side effect, the client may [record a lapse](Client::check_validity).
     pub(super) fn current_status(&self, client: &Client) -> LockStatus {
         let mut status = self.status;
         if is_final(status, self.after_presumed_loss) {
             return status;
         }
-        let validity = client.record_lapse_and_snapshot();
+        let validity = client.check_validity();
         if validity.has_lapsed_since(self.ignore_lapses_before) {
             status = next_status(status, Observation::Lapsed, self.after_presumed_loss);
         }
@@ -75,7 +99,7 @@ impl SharedState {
         }
         // A confirmation holds only for its own connection: the node may have been deleted while
         // the client was disconnected.
-        if status == LockStatus::Held && validity.connection != self.confirmed_connection {
+        if status == LockStatus::Held && validity.connection != self.node_seen_on_connection {
             let unconfirmed = Observation::Unconfirmed { valid_until: validity.valid_until };
             status = next_status(status, unconfirmed, self.after_presumed_loss);
         }

@@ -6,8 +6,7 @@
 //! 3. Handle a *late create*: a stalled server may still deliver the first request afterwards.
 //!
 //! If the call fails or is dropped, an [`OwnNode`] guard deletes the node. After a success, the
-//! node belongs to the program. So its GUID must not come from `new_node_guid`: the client deletes
-//! nodes with such a GUID if no guard owns them.
+//! node belongs to the program.
 
 use core::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::{
         guid::Guid,
         lost_write::{LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
         node_to_delete::NodeToDelete,
-        parents::{ensure_parents_for_create, with_parents},
+        parents::{ensure_parent_for_call, with_parents},
         protected::OwnNode,
         search,
         session::retry_throttled,
@@ -32,6 +31,7 @@ impl ProtectedCreate<'_> {
         let (client, request, _) = self.call.parts();
         let client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
+        // Not `new_node_guid`: the client deletes nodes with such a GUID if no guard owns them.
         let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
 
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
@@ -39,13 +39,14 @@ impl ProtectedCreate<'_> {
         let unknown_path = String::new();
         let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
 
-        // `create` runs first. `finish` then gets its result, even an error.
+        // `create` runs first. `finish` then gets its result, even an error, and a `tracker` that
+        // knows whether a late create is possible.
         let create = || self.create_or_find(guard, parent, unique_name);
         let finish = |tracker, result| self.finish(tracker, result, unique_name);
         with_late_write_tracker(client, create, finish).await
     }
 
-    /// Steps 1 and 2. They fail if the create itself seems to cause the disconnects.
+    /// Steps 1 and 2: sends and searches in turn. Gives up if the create keeps causing disconnects.
     async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
         let client = &guard.client().clone();
         let session = guard.session();
@@ -110,7 +111,7 @@ impl ProtectedCreate<'_> {
             return create().await;
         }
         let (parent, _) = split_path(path);
-        let create_parents = || ensure_parents_for_create(client, parent, request.acl, self.parents_acl);
+        let create_parents = || ensure_parent_for_call(client, parent, request.acl, self.parents_acl);
         with_parents(create_parents, create).await
     }
 }

@@ -25,7 +25,7 @@ use crate::{
         delete::delete_recursive,
         support::{
             cleanup::{Removable, remove_in_background},
-            lost_write::write_once,
+            lost_write::write_or_find,
             node_to_delete::NodeToDelete,
             parents::{ensure_container, with_parents},
             protected::OwnNode,
@@ -131,13 +131,13 @@ impl<'a> Draft<'a> {
     async fn run_exactly_once(&self, ops: Vec<Op<'_>>, created_path: &str) -> Result<(), Error> {
         let client = &self.store.client;
         let session = self.marker.session();
-        // After a lost reply, `write_once` calls `find`. `Some` from either means "applied".
+        // After a lost reply, `write_or_find` calls `find`. `Some` from either means "applied".
         let write = || async {
             let multi = ops.iter().cloned().fold(client.multi(), |multi, op| multi.op(op));
             multi.in_session(session).await.map(|_| Some(()))
         };
         let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
-        write_once(client, write, find).await?;
+        write_or_find(client, write, find).await?;
         // Servers keep their last 500 transactions in memory, whatever their size. If `ops` were
         // large, this sends tiny *padding* transactions, so that fewer of the 500 are large.
         let applied_transactions = 1;

@@ -52,7 +52,7 @@ impl WriteGuard {
 
     async fn downgrade_without_timeout(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
-        let number = guard.number();
+        let number = guard.number().expect("a writer's node has a sequence number");
         // `into_own` stops watching the writer's node, and returns a handle that deletes the node
         // when dropped. `read_node` is such a handle too, so a failed or cancelled call leaves no
         // node behind.
@@ -60,9 +60,7 @@ impl WriteGuard {
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
-        let number = number.expect("it stands in line, so it has a number");
-        // Normally the number is unchanged. But if the sequence counter is stuck at `i32::MAX`, the
-        // waiters have that number too, so the reader takes one less to stay ahead.
+        // Normally the same number, but one less if the counter is stuck at `i32::MAX`.
         let reader_number = number.after_downgrade();
         // Creates only the handle, which inherits the writer's fencing token.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));

@@ -5,15 +5,15 @@
 //! 3. It counts all lease nodes. If there are more than the maximum, it waits for releases.
 //! 4. It releases the internal lock.
 //!
-//! A call for 5 leases under a changeable maximum of 3 waits for a change before step 1. With the
-//! lock, it would block calls for fewer leases.
-//!
 //! With kazoo's layout, the caller waits for room before step 2 instead, and deletes its nodes
 //! again if step 3 finds too many.
 //!
 //! The caller keeps the lock while it waits, so only one waiter watches the leases. That also
 //! prevents a deadlock: with a maximum of 4, two callers that want 3 leases each could otherwise
 //! take 2 each, and wait for each other.
+//!
+//! A call for 5 leases under a changeable maximum of 3 waits for a change before step 1. If it held
+//! the lock meanwhile, it would block calls for fewer leases.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
 //! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
@@ -138,12 +138,12 @@ impl Semaphore {
         if !self.snapshot(session).await?.has_room(count) {
             return Ok(Some(Attempt::Busy));
         }
-        let limit = match self.max {
+        let lock_free_limit = match self.max {
             // `None` for kazoo's layout, which has no sequence numbers to show the older nodes.
             Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
             Maximum::Fixed(_) | Maximum::Node(_) => None,
         };
-        let Some(limit) = limit else { return Ok(None) };
+        let Some(limit) = lock_free_limit else { return Ok(None) };
         self.try_one_lease(session, limit).await.map(Some)
     }
 

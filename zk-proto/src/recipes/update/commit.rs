@@ -85,6 +85,7 @@ impl Commit {
                 None => return Ok(WriteAttempt::TimedOut),
             }
         }
+        // The `multi` checks that the paths in `must_stay_absent` still do not exist.
         // `prior_states` describes the nodes to be changed, for comparison after a lost reply.
         let Some(Preconditions { must_stay_absent, prior_states }) =
             retries.retry_step(|| self.preconditions()).await?
@@ -96,8 +97,7 @@ impl Commit {
             // There is nothing to check or to write.
             return Ok(WriteAttempt::Applied(()));
         }
-        // The first copy and a resend are sent in the same way.
-        let send = |_| self.send(retries, &plan);
+        let send = |_first_or_resend| self.send(retries, &plan);
         let check = || async {
             match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
                 Ok(Some(verdict)) => verdict.into_attempt(()),
@@ -119,7 +119,7 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            // A `multi` that changes nothing can count as not applied, and be run again.
+            // The reply was lost. A `multi` that changes nothing can simply be run again.
             return Ok(if plan.is_read_only() { WriteAttempt::NotApplied } else { WriteAttempt::Unknown });
         }
         if plan.is_read_only() && is_refusal(&error) {

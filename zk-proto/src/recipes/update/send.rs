@@ -3,7 +3,7 @@
 //!
 //! If the reply is lost, the write may or may not have been applied. To find out, an update with
 //! [`Effect::ExactlyOnce`] creates a [`marker`] in the same transaction: an ephemeral node with a
-//! unique name, like a queue's receipt. If the marker exists afterwards, the write was applied.
+//! unique name. If the marker exists afterwards, the write was applied.
 
 use bytes::Bytes;
 
@@ -73,6 +73,7 @@ impl CompareAndSet<'_> {
             Ok(Verdict::Applied(stat)) => Ok(WriteAttempt::Applied(stat)),
             Ok(Verdict::NotApplied) => Ok(WriteAttempt::NotApplied),
             Ok(Verdict::Unknown) => Ok(WriteAttempt::Unknown),
+            // `send_and_check` turns `NotApplied` into this if a server may have stalled.
             Ok(Verdict::MayLand(tracker)) => Ok(self.block_late_write(marker, tracker).await),
             // `send_and_check` fails only if the write was certainly not applied.
             Err(error) => {
@@ -101,10 +102,12 @@ impl CompareAndSet<'_> {
         let kind = match self.update.effect {
             Effect::AtMostOnce => WriteKind::AtMostOnce,
             Effect::AtLeastOnce => WriteKind::RetriedUnlessClosing,
+            // *Receipt* is the session's word for a marker.
             Effect::ExactlyOnce => WriteKind::WithReceipt,
         };
         let mut multi = self.update.client.multi().write_kind(kind).op(self.op());
         if let Some(marker) = marker {
+            // May add operations that fail if this client could not delete the marker later.
             let create = create_removable(&self.update.client, marker::create(marker, self.update.acl.as_deref()));
             multi = multi.ops(create).in_session(marker.session());
         }

@@ -59,10 +59,12 @@ impl<T> Observable<Published<T>> {
         client: &Client,
         retry_trigger: &RetryTrigger,
     ) -> Result<SharedView<T>, Error> {
-        let found = retry_trigger.wait_for_result(client, self, |published| match &published.read_error {
-            _ if published.is_initialized => Some(Ok(published.observed.clone())),
-            Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
-            Some(_) | None => None,
+        let found = retry_trigger.wait_for_result(client, self, |published| {
+            if published.is_initialized {
+                return Some(Ok(published.observed.clone()));
+            }
+            let error = published.read_error.as_ref()?;
+            matches!(error, Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }).then(|| Err(error.clone()))
         });
         found.await
     }
@@ -84,14 +86,14 @@ pub(super) async fn follow<C: ValueCodec>(
     client: Background,
     cache: NodeCache,
     codec: Arc<C>,
-    published: Publisher<Published<C::Value>>,
+    publisher: Publisher<Published<C::Value>>,
 ) {
     let mut view = cache.current();
     loop {
-        publish(&view, &*codec, &published, || Report::ValueRejected.emit(&client, cache.path()));
+        publish(&view, &*codec, &publisher, || Report::ValueRejected.emit(&client, cache.path()));
         first! {
             // The last handle was dropped.
-            () = published.unsubscribed() => return,
+            () = publisher.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => view = newer,
                 // The client has ended.
@@ -112,10 +114,10 @@ enum ValueChange<T> {
 fn publish<C: ValueCodec>(
     view: &NodeView,
     codec: &C,
-    published: &Observable<Published<C::Value>>,
+    publisher: &Observable<Published<C::Value>>,
     on_rejected: impl Fn(),
 ) {
-    let previous = published.view();
+    let previous = publisher.view();
     let revision = view.revision();
     // The codec runs outside the lock.
     let change = match view.data() {
@@ -129,7 +131,7 @@ fn publish<C: ValueCodec>(
             }
         },
     };
-    published.update(|published| {
+    publisher.update(|published| {
         let observed = &mut published.observed;
         match change {
             ValueChange::Decoded(value) => {
@@ -147,8 +149,7 @@ fn publish<C: ValueCodec>(
         observed.revision = revision;
         observed.is_stale = view.is_stale;
         published.is_initialized |= view.is_initialized();
-        let NodeView { trouble: read_error, .. } = view;
-        published.read_error.clone_from(read_error);
+        published.read_error.clone_from(&view.trouble);
         true // Wake the handles.
     });
 }

@@ -62,8 +62,10 @@ fn the_nodes_ahead_are_known_unless_the_waiter_is_tied() {
     let ahead_of = |own| ahead(own, contenders(&names));
     assert_eq!(ahead_of("a#0000000003"), None, "it is first");
     assert_eq!(ahead_of("b#0000000005"), Some(Ahead::Only("a#0000000003")));
-    // `second` counts from the waiter: it is the node two places ahead.
-    assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor: "b#0000000005", second: "a#0000000003" }));
+    assert_eq!(
+        ahead_of("c#0000000007"),
+        Some(Ahead::Several { predecessor: "b#0000000005", before_predecessor: "a#0000000003" })
+    );
     assert_eq!(ahead_of("d#2147483647"), None, "it is tied with e");
 
     // A tie between other nodes does not matter: both are ahead of `c`, in either order.
@@ -97,6 +99,7 @@ fn a_number_whose_hyphen_may_be_a_sign_is_tied_with_all_others() {
     let names = ["ours_1000000001", "theirs-1000000000", "ours_1000000002"];
     let contenders = names.into_iter().filter_map(parse_sequential);
 
+    // Seen from `ours_1000000001`, only that name is tied: `ours_1000000002` is behind.
     assert_eq!(place("ours_1000000001", contenders.clone()), Place::Tied(vec!["theirs-1000000000"]));
     assert_eq!(lowest_numbered(contenders), names);
 }

@@ -32,7 +32,8 @@ fn the_list_follows_servers_that_join_and_leave() {
 /// Each server has its own copy of the configuration, in which it may list itself under a local
 /// address. The client reads the copies of `a`, `b` and `c` in turn.
 ///
-/// The first copy does not name `a`, which stays because it is a seed that has never been a member.
+/// In its own copy, `a` appears as `own`. The address `a` stays on the list anyway, because it is
+/// a seed that has never been a member.
 #[test]
 fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
     struct Case<'a> {
@@ -166,14 +167,6 @@ fn ports_are_those_that_clients_use() {
         // Members inherit the scheme too.
         Case { seeds: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
         Case { seeds: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
-        // With mixed seeds, the client prefers TLS, and infers nothing from the plain seed. The
-        // TLS seed's port is unlisted, so the proxy rule gives server 1 the address `zk1:2281`. The
-        // plain seed then matches no member, and stays as well.
-        Case {
-            seeds: "tcp://zk1:2181,tls://zk2:2281",
-            config: old,
-            expected: "tcp://zk1:2181,tls://zk2:2281,tls://zk1:2281",
-        },
         // No member has a known TLS port.
         Case { seeds: "tls://balancer:443", config: old, expected: "" },
         // A seed with a listed TLS port, or with `tls://`, selects the TLS ports.
@@ -185,4 +178,14 @@ fn ports_are_those_that_clients_use() {
     for Case { seeds, config, expected } in cases {
         assert_eq!(lists_after(seeds, [config]), [expected], "{seeds}");
     }
+}
+
+#[test]
+fn with_mixed_seeds_only_the_tls_seed_decides_the_ports() {
+    let config = "server.1=zk1:2888:3888;2181\nserver.2=zk2:2888:3888;2181";
+    // The TLS seed's port is unlisted, so the client assumes a proxy.
+    // Server 1 thus gets the same scheme and port: `tls://zk1:2281`.
+    // The plain seed then matches no member, and stays as well.
+    let lists = lists_after("tcp://zk1:2181,tls://zk2:2281", [config]);
+    assert_eq!(lists, ["tcp://zk1:2181,tls://zk2:2281,tls://zk1:2281"]);
 }

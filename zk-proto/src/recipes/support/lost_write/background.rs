@@ -2,7 +2,8 @@
 //!
 //! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
 //! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
-//! This happens only if that server also delivers an old handshake, which moves the session back.
+//! This happens only if the client has also tried to reconnect to the first server, and got no
+//! answer. When that server delivers the handshake, the session moves back to it.
 //!
 //! So a task looks for `/a` periodically, to delete it. No caller waits for the task, so it can
 //! allow for a long stall (40 s by default). [`late_nodes`](crate::recipes::support::late_nodes)
@@ -30,13 +31,14 @@ pub(in crate::recipes::support) trait PeriodicCheck: Clone + Send + 'static {
 
 impl LateWriteTracker {
     /// Runs a check every [`CHECK_INTERVAL`] while the write can land, and once more afterwards.
-    /// Stops early if `session` ends or the client closes. Without a sign of a stall, none runs.
+    /// Stops early if `session` ends or the client closes.
     pub(in crate::recipes::support) fn check_during_stall<C: PeriodicCheck>(
         self,
         client: &Client,
         session: SessionId,
         new_check: impl FnOnce() -> C,
     ) {
+        // `None`: the write cannot land late.
         let Some(deadline) = self.landing_deadline(client) else { return };
         let check = new_check();
         client.for_recipe().spawn(move |client| async move {

@@ -51,7 +51,8 @@ enum Undecided {
 
 /// Sends a conditional write, and resends it while a lost copy may still arrive.
 ///
-/// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply.
+/// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply. It returns
+///   `NotApplied` if that copy may be sent again, for example after a back-off for throttling.
 /// * `check` reads the nodes after a `sync`. Its `NotApplied` means only "not so far".
 ///
 /// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
@@ -79,7 +80,7 @@ where
             (Transmission::First, reply) => return reply,
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
-                // This copy failed without a conflict, so the lost one can still succeed. Resend.
+                // The lost copy can still succeed, so resend.
                 Ok(WriteAttempt::NotApplied) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
                 // A timeout or error of the resend says nothing about the lost copy.
@@ -93,7 +94,7 @@ where
         }
 
         // No copy was applied so far. The rest decides whether the lost one still can be.
-        if resend_effect == ResendEffect::Reversible && may_still_be_stalled(client, tracker) {
+        if resend_effect == ResendEffect::Reversible && can_still_land(client, tracker) {
             // This holds even after a conflict: `/a` may be deleted before a late `create /a`.
             return Ok(WriteAttempt::Unknown);
         }
@@ -111,7 +112,7 @@ where
 }
 
 /// Returns whether a server may have stalled, and its time to deliver the lost copy is not over.
-/// `may_be_late`, in contrast, stays true after that time.
-fn may_still_be_stalled(client: &Client, tracker: LateWriteTracker) -> bool {
+/// `may_be_late` asks only the first of these.
+fn can_still_land(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

@@ -44,7 +44,7 @@
 //!
 //! These helpers cover common cases from start to end:
 //!
-//! * [`write_once`] creates a node, and searches for it after a lost reply.
+//! * [`write_or_find`] creates a node, and searches for it after a lost reply.
 //! * [`conditional::write`] resends a write with the same expected versions.
 //! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
@@ -70,7 +70,7 @@ use crate::{
 
 pub(super) use background::PeriodicCheck;
 pub(crate) use losses::{AttemptError, DisconnectCount};
-pub(crate) use resend::{WriteError, write_once};
+pub(crate) use resend::{WriteError, write_or_find};
 pub(crate) use wait::WriteSequence;
 
 /// Runs `send`, and passes its output to `handle_result`, which has to deal with a late copy.
@@ -177,14 +177,16 @@ pub(crate) fn mark_maybe_applied(error: Error) -> Error {
 /// every write that the client queues from then on, and two trackers are equal if no connection was
 /// lost between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LateWriteTracker(WriteMark);
+pub(crate) struct LateWriteTracker {
+    began: WriteMark,
+}
 
 impl LateWriteTracker {
     /// Returns the tracker for a write that the caller is about to queue.
     ///
     /// Prefer [`with_late_write_tracker`]. Where that does not fit, say why in a comment.
     pub(crate) fn begin(client: &Client) -> Self {
-        Self(client.write_mark())
+        Self { began: client.write_mark() }
     }
 
     /// Returns whether a lost write, whose resend has failed, was certainly not applied.
@@ -218,6 +220,6 @@ impl LateWriteTracker {
     /// Returns the time after which the write cannot land, which may be in the past. Returns `None`
     /// if the write cannot be late.
     fn landing_deadline(self, client: &Client) -> Option<Instant> {
-        client.stall_since(self.0).map(|stall| stall.latest_end)
+        client.stall_since(self.began).map(|stall| stall.latest_end)
     }
 }

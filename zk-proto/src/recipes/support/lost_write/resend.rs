@@ -115,7 +115,7 @@ impl LateWriteTracker {
 ///
 /// A lost attempt can still land late. If that would create a second node, as a sequential create
 /// does, the caller has to [remove](LateWriteTracker::remove_if_created_late) that node.
-pub(crate) async fn write_once<T, W, F>(
+pub(crate) async fn write_or_find<T, W, F>(
     client: &Client,
     mut write: impl FnMut() -> W,
     mut find: impl FnMut() -> F,
@@ -147,7 +147,7 @@ where
     }
 }
 
-/// Why [`write_once`] gave up.
+/// Why [`write_or_find`] gave up.
 #[derive(Debug)]
 pub(crate) enum WriteError {
     /// The last attempt to write has failed. No earlier attempt was applied.

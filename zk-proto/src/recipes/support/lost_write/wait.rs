@@ -20,10 +20,9 @@ impl LateWriteTracker {
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
-        // `self.0` marks when the write began. `None` means no sign of a stall since then.
-        let Some(stall) = client.stall_since(self.0) else { return false };
-        // The client can only estimate when a stall ends. `usual_end` is `Config::late_write_wait`
-        // after the disconnect. It has little margin, as this wait may delay a lock's release.
+        let Some(stall) = client.stall_since(self.began) else { return false };
+        // Wait for a typical stall (`Config::late_write_wait` after the disconnect), not for the
+        // longest possible one, because this wait may delay a lock's release.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;

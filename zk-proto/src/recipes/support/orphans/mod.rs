@@ -10,11 +10,11 @@
 //! The search must spare nodes that the program has created directly. If this client has resumed
 //! another process's session, it must spare that process's nodes too. So recipes mark their nodes.
 //! In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of `/lock` under this
-//! client's secret key. The client thus need not remember each node. A work queue puts such a GUID
-//! in the node's data instead.
+//! client's secret key. The client thus need not remember each node. A work queue's *claim*, the
+//! node with which a worker takes an item, has such a GUID in its data instead.
 //!
-//! For nodes without a GUID, the client remembers the path or prefix, and a range of `czxid`s. It
-//! keeps those and the key in its [`NodeLedger`].
+//! For nodes without a GUID in their name, the client remembers a [`Place`] (their path, prefix or
+//! parent) and a range of `czxid`s. It keeps those and the key in its [`NodeLedger`].
 
 mod search;
 
@@ -53,11 +53,11 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
 pub(super) fn register_owner(client: &Client, path: &str, name_or_data: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
     // Leave out the sequence number: a guard registers before its create, and does not know it yet.
-    let tagged_name = client.with_ledger(|ledger| {
+    let tagged_part = client.with_ledger(|ledger| {
         enable_orphan_search(ledger);
-        name_up_to_valid_tag(ledger, &path, name_or_data)
+        up_to_valid_tag(ledger, &path, name_or_data)
     })?;
-    Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_name)))
+    Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_part)))
 }
 
 /// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` is the
@@ -88,16 +88,16 @@ pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &st
 }
 
 /// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
-pub(crate) fn forget_created_node(client: &Client, path: &str) {
+pub(crate) fn forget_released_node(client: &Client, path: &str) {
     let place = Place::ReleasedNode(client.root().to_server(path).into());
     client.with_ledger(|ledger| ledger.places.remove(&place));
 }
 
-/// Returns `name` without what follows its tag, such as a sequence number. Returns `None` if `name`
-/// lacks the tag of the node's parent. `path` is the node's path, including the chroot.
-fn name_up_to_valid_tag<'a>(ledger: &NodeLedger, path: &str, name: &'a str) -> Option<&'a str> {
+/// Returns `name_or_data` without what follows its tag, such as a sequence number. Returns `None`
+/// if it lacks the tag of the node's parent. `path` is the node's path, including the chroot.
+fn up_to_valid_tag<'a>(ledger: &NodeLedger, path: &str, name_or_data: &'a str) -> Option<&'a str> {
     let tag = hex(&tag(ledger.tag_key?, path::parent(path)?));
-    name.rfind(&tag).map(|at| &name[..at + tag.len()])
+    name_or_data.rfind(&tag).map(|at| &name_or_data[..at + tag.len()])
 }
 
 /// Gives the client the task to start after each reconnect.

@@ -10,7 +10,7 @@
 
 use std::{ops::RangeInclusive, pin::Pin};
 
-use super::name_up_to_valid_tag;
+use super::up_to_valid_tag;
 use crate::{
     SessionId, Zxid,
     client::{Background, Client, Error, NodeReservation, Place, SearchScope},
@@ -123,7 +123,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
         // The ledger has names without their sequence numbers, which follow the tag.
-        name_up_to_valid_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
+        up_to_valid_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }
 

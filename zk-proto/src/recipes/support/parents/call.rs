@@ -2,7 +2,7 @@
 
 use core::{fmt, pin::Pin};
 
-use super::{MAX_ATTEMPTS, ensure_parents_for_create};
+use super::{MAX_ATTEMPTS, ensure_parent_for_call};
 use crate::{
     client::{Call, CallError, Error},
     code::ErrorCode,
@@ -99,7 +99,7 @@ async fn create_with_parents<T>(create: CreateWithParents<'_, T>) -> Result<T, E
         };
         let (client, create, timeout) = call.parts();
         let Some(parent) = path::parent(create.path) else { return Err(error) };
-        let create_parents = ensure_parents_for_create(client, parent, create.acl, parents_acl);
+        let create_parents = ensure_parent_for_call(client, parent, create.acl, parents_acl);
         match timeout {
             Some(timeout) => client.timeout(timeout, create_parents).await??,
             None => create_parents.await?,

@@ -125,30 +125,32 @@ pub(super) enum Role {
 #[derive(Clone, Copy)]
 pub(super) enum AclSource<'a> {
     /// The ACL of one node.
-    Call(Option<&'a [Acl]>),
+    OneNode(Option<&'a [Acl]>),
     /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
     /// recipe must be able to create them again.
     Recipe(Option<&'a [Acl]>),
     /// The ACL of all missing nodes.
-    Exactly(&'a [Acl]),
+    AllNodes(&'a [Acl]),
 }
 
 impl<'a> AclSource<'a> {
     /// Returns the ACL for a missing node, or `None` for the client's default. `path` is the full
-    /// path on the server, so `client` must have no chroot. In each row, the first that exists
-    /// wins:
+    /// path on the server, so `client` must have no chroot.
     ///
-    /// | source | role | ACL |
-    /// |---|---|---|
-    /// | `Exactly` | any | the given one |
-    /// | others | `Node` | the given one; the client's default |
-    /// | `Recipe` | `Parent` | the default for this path; the given one; the general default |
-    /// | others | others | the default for this path; the general default; the given one |
+    /// The client may have a general default ACL, and an *override* for this path. `override_for`
+    /// returns only the override, and `for_node` either one.
+    ///
+    /// | source | role | first choice | second | third |
+    /// |---|---|---|---|---|
+    /// | `AllNodes` | any | given | | |
+    /// | others | `Node` | given | override | general |
+    /// | `Recipe` | `Parent` | override | given | general |
+    /// | others | others | override | general | given |
     async fn acl_for(self, client: &Client, path: &str, role: Role) -> Result<Option<Cow<'a, [Acl]>>, Error> {
         let acl = match self {
-            Self::Exactly(acl) => return Ok(Some(acl.into())),
-            Self::Call(None) | Self::Recipe(None) => return Ok(None),
-            Self::Call(Some(acl)) | Self::Recipe(Some(acl)) => acl,
+            Self::AllNodes(acl) => return Ok(Some(acl.into())),
+            Self::OneNode(None) | Self::Recipe(None) => return Ok(None),
+            Self::OneNode(Some(acl)) | Self::Recipe(Some(acl)) => acl,
         };
         // `/` is the parent of a node such as `/a`. It always exists, so its ACL is never used.
         if role == Role::Node || path == "/" {

@@ -1,14 +1,12 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
-//! The `ensure_*` functions all call [`create_missing`] with:
+//! Suppose that a lock at `/locks/a` sends its first create, and gets `NoNode`. [`with_parents`]
+//! then calls [`ensure_container`], and sends the create again. `/locks/a` is the recipe's *own
+//! node*, the path that the program gave it. It becomes a container. By default, `/locks` becomes
+//! a persistent node.
 //!
-//! * Whose ACL it is. The parents take that of a `Call` only if the client has no default ACL. That
-//!   of a `Recipe` covers them too.
-//! * The modes, from the last node of the path upwards. Further nodes are normally persistent.
-//! * Whether the ACL is meant for the last node (`Role::Node`) or for its child (`Role::Parent`).
-//!
-//! A recipe's *own node* is the one at the path that the program gave it. For a lock at `/locks/a`,
-//! `ensure_container` creates that node as a container, and `/locks` by default as persistent.
+//! Each `ensure_*` function creates one node and everything above it, through [`create_missing`].
+//! They differ in the modes of those nodes, and in which of them get the caller's ACL.
 
 mod call;
 mod missing;
@@ -45,20 +43,22 @@ const MAX_ATTEMPTS: usize = 16;
 /// the nodes vanish as fast as they are created.
 pub async fn ensure_path(client: &Client, path: &str, acl: Option<&[Acl]>) -> Result<(), Error> {
     let client = client.for_recipe();
-    let acl_source = AclSource::Call(acl);
+    let acl_source = AclSource::OneNode(acl);
     client.with_request_timeout(create_missing(&client, path, acl_source, &[], Role::Node)).await
 }
 
-/// Creates `parent` and the nodes above it as `Call::parents` does for a node with this `acl`. If
-/// `parents_acl` is given, they all get exactly that ACL.
-pub(in crate::recipes) async fn ensure_parents_for_create(
+/// Creates the `parent` of a node that the program creates with `Call::parents` and `child_acl`.
+///
+/// The missing nodes are persistent. They get `parents_acl` if it is given, else the client's
+/// default ACL, else an ACL based on `child_acl`.
+pub(in crate::recipes) async fn ensure_parent_for_call(
     client: &Client,
     parent: &str,
-    acl: Option<&[Acl]>,
+    child_acl: Option<&[Acl]>,
     parents_acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
-    create_missing(client, parent, parents_acl.map_or(AclSource::Call(acl), AclSource::Exactly), &[], Role::Parent)
-        .await
+    let acl_source = parents_acl.map_or(AclSource::OneNode(child_acl), AclSource::AllNodes);
+    create_missing(client, parent, acl_source, &[], Role::Parent).await
 }
 
 /// Creates a recipe's own node as a container, if it is missing. The server deletes it after its
@@ -71,8 +71,8 @@ pub(in crate::recipes) async fn ensure_container(
     ensure_path_as(client, path, acl, CreateMode::Container).await
 }
 
-/// As [`ensure_container`], where the recipe's own node is the parent of `path`: both are
-/// containers.
+/// Creates both `path` and its parent as containers. For example, a semaphore at `/s` needs
+/// `/s/locks` and `/s`.
 pub(in crate::recipes) async fn ensure_nested_container(
     client: &Client,
     path: &str,
@@ -83,7 +83,7 @@ pub(in crate::recipes) async fn ensure_nested_container(
 
 /// Creates the missing nodes above a recipe's own `node`. Programs may store data in them, so by
 /// default they are not containers, which the server would delete.
-pub(in crate::recipes) async fn ensure_ancestors(
+pub(in crate::recipes) async fn ensure_ancestors_of(
     client: &Client,
     node: &str,
     acl: Option<&[Acl]>,
@@ -91,7 +91,8 @@ pub(in crate::recipes) async fn ensure_ancestors(
     ensure_path_as(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
 }
 
-/// Creates a node in the given mode, and all missing nodes above it.
+/// Creates a recipe's node in the given mode, and all missing nodes above it. The recipe's `acl`
+/// covers those too.
 ///
 /// The ancestors are normally persistent. Those of a container are containers too, if the program
 /// has [asked](crate::client::Builder::container_ancestors) for that.
@@ -107,14 +108,15 @@ pub(in crate::recipes) async fn ensure_path_as(
     create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Node).await
 }
 
-/// As [`ensure_path_as`], where `acl` is meant for a child of `path` and not for `path` itself.
+/// Creates the `parent` of a recipe's node in the given mode, and all missing nodes above it. They
+/// normally get `child_acl`, extended if it would keep this client from creating the child.
 pub(in crate::recipes) async fn ensure_parent(
     client: &Client,
-    path: &str,
-    acl: Option<&[Acl]>,
+    parent: &str,
+    child_acl: Option<&[Acl]>,
     mode: CreateMode,
 ) -> Result<(), Error> {
-    create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Parent).await
+    create_missing(client, parent, AclSource::Recipe(child_acl), &[mode], Role::Parent).await
 }
 
 /// Sends a request that creates nodes, and sends it again after `create_parents` has created the

@@ -1,28 +1,26 @@
 //! Creates the ephemeral node of an [`OwnNode`], a guard that deletes its node when dropped.
 //!
-//! The guard exists before the create is sent, because the caller may cancel at any time. At first
-//! it may know only a prefix such as `/lock/_c_<GUID>-lock-`, and would have to search for its
-//! node. Its `to_delete` field says how to find the node, and is `None` if there is nothing to
-//! delete. These methods update it once the outcome of the create is known.
+//! The guard exists before the create is sent, because the caller may cancel at any time. It starts
+//! with two duties, and the create's outcome can end either one:
 //!
-//! If a reply is lost, a stalled server may deliver that create after the client has resent it. The
-//! guard must clean up after such a *late create* too, until `late_create` is cleared.
+//! * `to_delete`: delete the node. This ends if the create has certainly failed.
+//! * `late_create`: delete a node that appears later. Suppose that the create is stuck in a stalled
+//!   server, and the client resends it to another. The first server may still deliver its copy.
+//!   This duty ends once no such copy can arrive.
 
 use super::OwnNode;
 use crate::{
-    Zxid,
-    client::{Error, NodeReservation, Place},
+    client::Error,
     recipes::support::{
-        lost_write::{AttemptError, DisconnectCount, WriteError, write_once},
+        lost_write::{AttemptError, DisconnectCount, WriteError, write_or_find},
         node_to_delete::NodeToDelete,
-        orphans,
         session::ErrorClass,
     },
 };
 
 impl OwnNode {
-    /// Creates the node with `write`. Calls `find` to search for the node before a resend, and if
-    /// `write` returns `None` because the reply does not identify the node.
+    /// Creates the node with `write`. If the reply is lost, searches for the node with `find`, and
+    /// calls `write` again if it is missing. A `None` from `write` also starts a search.
     pub(crate) async fn create<T, W, F>(
         &mut self,
         mut write: impl FnMut() -> W,
@@ -37,9 +35,10 @@ impl OwnNode {
             attempts += 1;
             write()
         };
-        let result = write_once(&self.client, write, find).await;
+        let result = write_or_find(&self.client, write, find).await;
         match &result {
-            Ok(_) => self.forget_late_create_if_impossible(attempts),
+            Ok(_) if self.has_every_copy_arrived(attempts) => self.late_create = None,
+            Ok(_) => self.forget_late_create_unless_stalled(),
             Err(WriteError::Failed(error)) => {
                 let has_ended_with_session = ErrorClass::of(error) == ErrorClass::SessionOver;
                 // Either the ephemeral node was never created, or the server deletes it.
@@ -53,18 +52,15 @@ impl OwnNode {
         result.map_err(Error::from)
     }
 
-    /// Clears `late_create` if no copy of the create can arrive any more. Called when the node
-    /// exists, after this many `attempts` to create it.
-    fn forget_late_create_if_impossible(&mut self, attempts: usize) {
-        // A single attempt has arrived if its node exists. But with a common prefix such as
-        // `lock-`, `find` may have returned another caller's node.
+    /// Returns whether the node's existence proves that none of the `attempts` is still on its way.
+    fn has_every_copy_arrived(&self, attempts: usize) -> bool {
+        // With a common prefix such as `lock-`, `find` may have returned another caller's node.
         let has_common_prefix = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
-        if attempts == 1 && !has_common_prefix {
-            self.late_create = None;
-            return;
-        }
-        // A copy may be missing. It can still arrive only if a server has stalled, which the
-        // tracker knows.
+        attempts == 1 && !has_common_prefix
+    }
+
+    /// Clears `late_create`, unless a server may have stalled since the first attempt.
+    fn forget_late_create_unless_stalled(&mut self) {
         if let Some(tracker) = self.late_create_tracker() {
             tracker.clear_unless_may_be_late(&self.client, &mut self.late_create);
         }
@@ -78,7 +74,7 @@ impl OwnNode {
     ///
     /// # Errors
     ///
-    /// As [`write_once`], and [`Error::LostRepeatedly`].
+    /// As [`write_or_find`], and [`Error::LostRepeatedly`].
     pub(crate) async fn create_with_loss_limit<T, S, F>(
         &mut self,
         send: impl Fn(u8) -> S,
@@ -103,39 +99,5 @@ impl OwnNode {
             }
         };
         self.create(write, find).await
-    }
-
-    /// Records a created node whose name is unique, so that its path identifies it.
-    pub(super) fn set_unique_path(&mut self, path: String, created: Zxid) {
-        self.to_delete = Some(NodeToDelete::AtPath { path: path.clone() });
-        self.path = path;
-        self.created = created;
-    }
-
-    /// Records a created node whose name prefix other callers use too. Its `czxid` identifies it,
-    /// because sequence numbers restart if the parent is recreated.
-    /// `reservation` marks the node as in use, so that the client's other tasks leave it alone.
-    pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
-        self.created = reservation.created();
-        // Lets the client delete the node again if a restored backup brings it back.
-        orphans::record_created_nodes(
-            &self.client,
-            self.session,
-            Place::SequentialPrefix,
-            path_prefix,
-            self.created..=self.created,
-        );
-        self.to_delete = Some(NodeToDelete::by_zxid(&self.client, path.clone(), reservation));
-        self.path = path;
-    }
-
-    /// Records a created node whose name can be reused, such as a work queue's claim. Until now, a
-    /// token in its data identified it. The `czxid` is safer, because no client can change it.
-    pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
-        self.created = created;
-        // Reserving fails if another task has found and reserved the node. Then keep the token.
-        if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
-            self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
-        }
     }
 }

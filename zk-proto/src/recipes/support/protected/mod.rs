@@ -21,13 +21,14 @@ use super::{
     futures::join,
     lost_write::LateWriteTracker,
     node_to_delete::NodeToDelete,
+    orphans,
     parents::{ensure_container, ensure_nested_container, with_parents},
     search,
     unused_container::UnusedContainer,
 };
 use crate::{
-    SessionId,
-    client::{Client, Error, NodeReservation},
+    SessionId, Zxid,
+    client::{Client, Error, NodeReservation, Place},
     code::CreateMode,
     record::{Acl, Stat},
 };
@@ -117,8 +118,11 @@ struct Creator<'a> {
 impl Creator<'_> {
     async fn create_unique(&self, guard: &mut OwnNode, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(), Error> {
         let Self { client, session, spec, .. } = *self;
-        let send =
-            || async { with_parents(|| self.create_parent(), || self.send_unique(after_parent_retry)).await.map(Some) };
+        let send = || async {
+            let created = with_parents(|| self.create_parent(), || self.send_unique(after_parent_retry)).await?;
+            // `Some`: no search is needed.
+            Ok(Some(created))
+        };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
         // `tracker` is needed only after a success. After an error, dropping `guard` cleans up.
@@ -135,7 +139,8 @@ impl Creator<'_> {
     async fn send_unique(&self, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
         let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let pipeline_behind_retry = async {
-            if self.container.was_missing() {
+            let is_parent_retry = self.container.was_missing();
+            if is_parent_retry {
                 after_parent_retry();
             }
         };
@@ -164,6 +169,31 @@ impl Creator<'_> {
         } else {
             ensure_container(self.client, self.spec.parent, self.spec.acl).await
         }
+    }
+}
+
+impl OwnNode {
+    /// Records a created node whose name is unique, so that its path identifies it.
+    fn set_unique_path(&mut self, path: String, created: Zxid) {
+        self.to_delete = Some(NodeToDelete::AtPath { path: path.clone() });
+        self.path = path;
+        self.created = created;
+    }
+
+    /// Records a created node with a common prefix. Its `czxid` identifies it, because sequence
+    /// numbers restart if the parent is recreated.
+    fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
+        self.created = reservation.created();
+        // Lets the client delete the node again if a restored backup brings it back.
+        orphans::record_created_nodes(
+            &self.client,
+            self.session,
+            Place::SequentialPrefix,
+            path_prefix,
+            self.created..=self.created,
+        );
+        self.to_delete = Some(NodeToDelete::by_zxid(&self.client, path.clone(), reservation));
+        self.path = path;
     }
 }
 

@@ -9,7 +9,7 @@
 
 use crate::{
     SessionId, Zxid,
-    client::{Client, Error, Ownership},
+    client::{Client, Error, NodeReservation, Ownership},
     path,
     recipes::support::{
         cleanup::{self, Removable},
@@ -58,6 +58,7 @@ pub(crate) struct OwnNode {
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
+        // A worker *claims* a queue item with a node that has a unique *token* as its data.
         if matches!(to_delete, NodeToDelete::ByToken { .. }) {
             orphans::record_claim_parent(client, session, &path);
         }
@@ -75,6 +76,16 @@ impl OwnNode {
             path,
             created: Zxid(0),
             connections,
+        }
+    }
+
+    /// Records that a claim was created. From now on its `czxid` identifies it. That is safer than
+    /// the token, because no client can change it.
+    pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
+        self.created = created;
+        // If another task of the client has found the node and reserved it, keep the token.
+        if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
+            self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }
     }
 
@@ -115,8 +126,8 @@ impl OwnNode {
 
     /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
     ///
-    /// `tracker` tracks a lost transaction that would create this same node. The program is told
-    /// that it was not applied. If it arrives late, the node makes it fail with `NodeExists`.
+    /// The caller has created this node to block a lost transaction, which `tracker` tracks. That
+    /// transaction creates the same node, so it fails with `NodeExists` if it arrives late.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
