@@ -167,7 +167,7 @@ macro_rules! conformance_if_for {
     (Memory35 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory35 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory35 [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
+    (Memory35 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
 
     (Memory34 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory34 [Ensemble $($rest:ident)*] $body:tt) => {};
@@ -175,7 +175,7 @@ macro_rules! conformance_if_for {
     (Memory34 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory34 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory34 [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
+    (Memory34 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (Memory34 [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (Memory34 [StatInCreateReply $($rest:ident)*] $body:tt) => {};
@@ -188,7 +188,7 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Resolver $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ReadOpsOf37 $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [StatInCreateReply $($rest:ident)*] $body:tt) => {};

@@ -8,8 +8,9 @@ use crate::{ensemble, server::Version};
 pub(super) enum Need {
     /// `addWatch`. ClickHouse Keeper has it behind a flag.
     PersistentWatches,
-    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`.
-    ReadOpsOf37,
+    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`. The last came only with
+    /// 3.7, so despite the name, the whole group requires 3.7.
+    ReadOpsSince36,
     ContainersAndTtls,
     WatchRemoval,
     /// A `Stat` in the reply to a create. Without it the time of creation is unknown.
@@ -91,7 +92,7 @@ impl Need {
         };
         let (is_unsupported, reason) = match self {
             Self::PersistentWatches => (minor_version < 6, "persistent watches came with 3.6"),
-            Self::ReadOpsOf37 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
+            Self::ReadOpsSince36 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
             Self::ContainersAndTtls => (minor_version < 5, "containers and nodes with a TTL came with 3.5"),
             Self::WatchRemoval => (minor_version < 5, "removing watches came with 3.5"),
             Self::StatInCreateReply => (minor_version < 5, "the Stat of a create came with 3.5"),

@@ -33,19 +33,19 @@ define_scenarios! {
         a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
-        children_are_listed_and_all_descendants_are_counted needs [ReadOpsOf37],
-        ephemeral_nodes_are_listed_by_path_prefix needs [ReadOpsOf37],
+        children_are_listed_and_all_descendants_are_counted needs [ReadOpsSince36],
+        ephemeral_nodes_are_listed_by_path_prefix needs [ReadOpsSince36],
         access_control_lists_are_read_and_replaced_under_their_own_version needs [UnmodifiedAcls],
-        the_identities_of_a_connection_are_listed needs [ReadOpsOf37],
+        the_identities_of_a_connection_are_listed needs [ReadOpsSince36],
         all_fields_of_a_new_node_name_one_transaction needs [StatInCreateReply],
         every_read_returns_the_same_stat,
     }
     errors: Core needs [DefaultServerAndTransport] {
         creating needs [ContainersAndTtls],
         changing_and_deleting needs [ConfigurationNode],
-        reading needs [ReadOpsOf37],
-        without_permission needs [ReadOpsOf37],
-        one_permission_at_a_time needs [ReadOpsOf37],
+        reading needs [ReadOpsSince36],
+        without_permission needs [ReadOpsSince36],
+        one_permission_at_a_time needs [ReadOpsSince36],
         operations_of_a_multi needs [ContainersAndTtls],
         watches_that_are_not_there needs [WatchRemoval],
         beyond_a_quota needs [EnforcedQuotas, OptInOnRealServers],
@@ -54,17 +54,17 @@ define_scenarios! {
         a_multi_applies_all_its_operations,
         containers_and_nodes_with_ttl_can_be_made_in_a_multi needs [ContainersAndTtls],
         a_failed_multi_names_the_failed_operation_and_applies_none,
-        an_empty_multi_succeeds needs [ReadOpsOf37],
-        reads_of_a_multi_read_fail_one_by_one needs [ReadOpsOf37],
+        an_empty_multi_succeeds needs [ReadOpsSince36],
+        reads_of_a_multi_read_fail_one_by_one needs [ReadOpsSince36],
         the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [PersistentWatches],
     }
     chroot: Core {
         the_connect_string_sets_the_chroot,
-        clients_of_one_session_can_have_different_chroots needs [ReadOpsOf37],
+        clients_of_one_session_can_have_different_chroots needs [ReadOpsSince36],
         a_missing_chroot_can_only_be_created_from_above,
         the_chroot_itself_can_be_watched needs [PersistentWatches],
         sequential_nodes_are_numbered_below_the_chroot,
-        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [ReadOpsOf37],
+        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [ReadOpsSince36],
         the_configuration_is_the_same_node_under_every_chroot needs [ConfigurationNode],
     }
     load: Adapter {
@@ -108,8 +108,8 @@ define_scenarios! {
         one_shot_watches_take_no_event_from_a_persistent_watch,
     }
     auth: Core needs [DefaultServerAndTransport] {
-        credentials_added_later_apply_to_later_requests needs [ReadOpsOf37],
-        all_credentials_are_sent_again_after_a_reconnect needs [ReadOpsOf37],
+        credentials_added_later_apply_to_later_requests needs [ReadOpsSince36],
+        all_credentials_are_sent_again_after_a_reconnect needs [ReadOpsSince36],
         credentials_added_while_disconnected_are_sent_on_the_next_connection,
         the_super_user_ignores_access_control_lists needs [OptInOnRealServers],
         refused_credentials_end_the_session,
@@ -125,7 +125,7 @@ define_scenarios! {
         a_session_is_resumed_with_sasl needs [OptInOnRealServers],
     }
     tls: Adapter needs [DefaultServerAndTransport, Tls] {
-        server_and_client_authenticate_by_certificates needs [ReadOpsOf37],
+        server_and_client_authenticate_by_certificates needs [ReadOpsSince36],
         a_client_without_a_certificate_is_anonymous_where_none_is_required needs [OptInOnRealServers],
         a_server_with_an_invalid_certificate_is_refused needs [OptInOnRealServers],
         a_client_without_a_certificate_is_refused_where_one_is_required needs [OptInOnRealServers],
@@ -161,7 +161,7 @@ define_scenarios! {
     handover: Adapter needs [DefaultServerAndTransport] {
         closing_a_session_deletes_its_ephemeral_nodes_at_once needs [PersistentWatches],
         dropping_the_last_handle_closes_the_session needs [PersistentWatches],
-        a_session_is_handed_over_with_its_nodes needs [ReadOpsOf37],
+        a_session_is_handed_over_with_its_nodes needs [ReadOpsSince36],
         a_closed_session_cannot_be_resumed,
         secrets_are_not_printed,
     }
@@ -196,7 +196,7 @@ define_scenarios! {
         a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],
     }
     outage: Adapter needs [DefaultServerAndTransport] {
-        a_session_with_its_watches_survives_a_restarted_server needs [ReadOpsOf37],
+        a_session_with_its_watches_survives_a_restarted_server needs [ReadOpsSince36],
         a_paused_server_is_noticed_and_its_session_continues needs [OptInOnRealServers],
         a_hundred_thousand_watches_survive_a_restart needs [OptInForCpuTime, WatchRemoval],
     }

@@ -10,12 +10,14 @@
 //! ping forces such a reply.
 //!
 //! Pipelining would make the outcome of some steps depend on timing. Such a step `runs_alone`, in a
-//! batch of its own. There are two kinds:
+//! batch of its own. There are three kinds:
 //!
 //! * It may close the connection, as an invalid frame does. A ping first collects the pending
 //!   events, which could otherwise be lost.
 //! * A real server may handle it out of order. For example, it answers `auth` early, and checks
 //!   quotas before earlier requests are applied.
+//! * Later requests could see a state that a real server never commits, as after a multi that fails
+//!   midway.
 
 mod handshake;
 
