@@ -1,7 +1,7 @@
 //! Creates a [`LockGuard`] for a node, and spawns the [`GuardTask`] that updates its status.
 //!
 //! A guard normally starts as `Held`. But suppose that the acquire's last reply arrives, and the
-//! connection breaks before the program polls the acquire again. That guard starts as `InDoubt`,
+//! client is disconnected when the program polls the acquire again. That guard starts as `InDoubt`,
 //! until its task has read the node on the next connection.
 
 use super::{
@@ -114,10 +114,10 @@ impl LockGuard {
     }
 }
 
-/// Returns what has happened to the session since the acquire's last reply, if anything.
+/// Returns an observation if the session has ended or is in doubt now. Ignores past disconnects.
 ///
-/// `may_have_expired` means that no server has answered for most of a session timeout. Here that
-/// only causes doubt. The task turns it into a loss, and logs that.
+/// `may_have_expired` means that the session had lapsed by the driver's last run. Here that only
+/// causes doubt. The getters and the task report the loss, also for a lapse since that run.
 fn news_since_acquire(own: &OwnNode, validity: &Validity, may_have_expired: bool) -> Option<Observation> {
     // A read-only server also counts as no connection.
     let is_disconnected = validity.connection.is_none();

@@ -119,7 +119,7 @@ impl Commit {
             Err(error) => error,
         };
         if !error.is_certainly_not_applied() {
-            // The reply was lost. A `multi` that changes nothing can simply be run again.
+            // No usable reply has arrived. A `multi` that changes nothing can simply be run again.
             return Ok(if plan.is_read_only() { WriteAttempt::NotApplied } else { WriteAttempt::Unknown });
         }
         if plan.is_read_only() && is_refusal(&error) {
