@@ -11,7 +11,7 @@
 //!   the cache is stale until they are answered.
 //! * **A removal.** A read that may add a node is an *addition*. Suppose that `/old` is deleted
 //!   while `/new` is being read. Callers must not see a cache with neither, so `/old` stays until
-//!   that read is answered: the addition is *awaited*. One that is queued later is not.
+//!   that read is answered: the addition is *awaited*. One that is queued later normally is not.
 //!
 //! The life of a read:
 //!

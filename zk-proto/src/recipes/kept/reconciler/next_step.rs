@@ -8,8 +8,8 @@
 //! 3. When the delay ends, the task sets `may_repair_without_delay`, and checks the node again. If
 //!    it is still missing, the repair runs at once.
 //!
-//! The *desired data* is what the caller has last set. Each new value gets the next *generation*
-//! number, and `known_data` says which generation the node last had.
+//! The *desired data* is what the caller has last set, or the task has accepted since. Each value
+//! from the caller gets the next *generation* number. `known_data` says which the node last had.
 
 use std::time::Duration;
 
