@@ -33,7 +33,7 @@ use crate::{
 pub struct Builder<R = ()> {
     runtime: R,
     /// The function that starts the driver, which does the client's IO, in a dedicated thread.
-    /// `None` means `Runtime::start`.
+    /// `dedicated_thread` sets it. `None` means `Runtime::start`.
     pub(crate) start: Option<fn(&R, Driver)>,
     options: ClientOptions,
 }
@@ -61,9 +61,9 @@ impl ClientOptions {
         if self.tls.is_some() || servers.iter().any(|server| server.security != Security::Tls) {
             return None;
         }
-        let cause = |server: &Server| (server.clone(), Some(tls::NOT_CONFIGURED.to_string()));
-        let servers = servers.iter().map(cause).collect();
-        // `is_certain` qualifies `cause`, and there is none.
+        let with_reason = |server: &Server| (server.clone(), Some(tls::NOT_CONFIGURED.to_string()));
+        let servers = servers.iter().map(with_reason).collect();
+        // There is no overall `cause`, so `is_certain` has no meaning.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: false })
     }
 }

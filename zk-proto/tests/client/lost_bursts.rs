@@ -3,7 +3,8 @@
 //! A disconnect leaves the outcome of all writes in flight unknown. The *window* limits their
 //! number. For example, an idle client that starts 800 `Queue::put` calls sends only 64 at first.
 //! If the server goes silent, the other 736 succeed on the next connection. The window grows as
-//! replies arrive, and returns to its minimum when the client is idle.
+//! replies arrive, and returns to its minimum when the client is idle. That is 64 for writes that a
+//! recipe does not retry, and 512 for all others.
 //!
 //! A *plain* write is one that the application builds itself, such as a `client.create` of `/a/b`.
 //! It may depend on an earlier write, such as the create of `/a`. So when any write is lost, the
@@ -106,9 +107,9 @@ async fn create_after_read(client: Client, path: String, is_transaction: bool) -
 
 /// Makes the server lose creates below `/t` in a way that the recipes cannot retry.
 ///
-/// A recipe retries if `/t` is unchanged, which proves that no create was applied. So the first
-/// write gets through, and changes `/t`. A recipe then cannot tell whether its node was never
-/// created, or was created and deleted again.
+/// A recipe retries if `/t` is unchanged, which proves that no create was applied. To prevent that,
+/// this lets the first write through, which changes `/t`. A recipe then cannot tell whether its
+/// node was never created, or was created and deleted again.
 fn stop_answering_at_second_write(env: &TestEnv) {
     let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
     env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });

@@ -194,7 +194,7 @@ impl Complete {
     fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
             // Bash replaces only the end of the line, `replaced`, and keeps the part of the word
-            // before it. So return the rest of `path`, quoted.
+            // before it. So find that kept part, and return the rest of `path`, quoted.
             return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
         }
         if self.literal {

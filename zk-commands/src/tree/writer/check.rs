@@ -3,6 +3,10 @@
 //!
 //! Permissions are tested with [`trial`]s: transactions that always fail, and so change nothing,
 //! but show which operation the server would refuse.
+//!
+//! A copied node can have a lower [sequence counter](crate::tree::counters) than its source, and
+//! would then reuse sequence numbers. So a plan may also advance counters, in steps that each
+//! create and delete a child.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,11 +54,11 @@ impl<'a> WritePlan<'a> {
     }
 
     fn check_all(mut self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
-        // Turn the last input nodes into writes, so that the plan is complete.
+        // Turn the input nodes that are still buffered into writes, so that the plan is complete.
         self.plan_pending_nodes()?;
         let mut parents = self.changes_by_parent()?;
-        // Finds the sequence counters that will still be too low. This also sets `advances_counter`
-        // in `parents`, which the checks below read.
+        // Finds the sequence counters that will still be too low after the writes. This also sets
+        // `advances_counter` in `parents`, which the checks below read.
         let counter_gaps = self.counter_gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
         // A denial need not be fatal: `schedule_acls` may grant the permission temporarily.
@@ -162,7 +166,8 @@ impl<'a> WritePlan<'a> {
 
         // Then test each node of the refused batches on its own. This time, test `DELETE` on an
         // existing child if possible. Otherwise a node could fail for lack of `CREATE`, although
-        // the plan only deletes below it.
+        // the plan only deletes below it. `NotEmpty` does no harm here, because the server checks
+        // permissions first.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             let child = deleted_child.map_or(ChildToDelete::Temporary, ChildToDelete::Existing);

@@ -80,9 +80,10 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that the late
 /// write cannot undo your next one. For `set_data`:
 ///
-/// * With a version, the call does not wait if its only lost attempt is known to have been applied.
-/// * Without a version, the write can be applied twice, which outdates the resend's `Stat`. So the
-///   call reads the node after the wait, and returns that `Stat` if it arrives within a second.
+/// * With a version, the call does not wait if only one attempt was lost, and that attempt is known
+///   to have been applied.
+/// * Without a version, the late write may be applied after the resend. So the call reads the
+///   node's `Stat` after the wait. If that takes over a second, it returns the resend's `Stat`.
 ///
 /// # Errors
 ///
@@ -195,6 +196,7 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         let (_, request, _) = self.parts();
         let path = request.path;
         if request.mode.is_sequential() {
+            // Stores the error, which the first attempt returns.
             self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
         }
         IdempotentCall::new(RetriedCall::new(&self, path), Create { call: self, run_attempt })

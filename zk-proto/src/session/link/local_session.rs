@@ -76,8 +76,8 @@ impl<T, W: Clone> Session<T, W> {
         self.is_returning_to_last_server() && self.phase.attempt().is_some() && !is_leaving_other_server
     }
 
-    /// Remembers the server when an established connection ends. Forgets it if a dial of it fails
-    /// before step 3, because the client has then already tried to return to it.
+    /// Remembers the server when an established connection ends. Forgets it if an ordinary
+    /// reconnect to it fails, because step 3 would only repeat that dial.
     pub(super) fn update_last_server(&mut self, cause: &DisconnectReason) {
         if let Phase::Ready(ready) = &self.phase {
             self.last_server = match cause {

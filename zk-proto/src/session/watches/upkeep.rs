@@ -40,8 +40,9 @@ impl<T, W: Clone> Session<T, W> {
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         // A catch-up event has no zxid, and precedes the reply to its `setWatches`. Unlike other
-        // events, it does not use up a one-shot watch that the server already has on the path. So
-        // the registry must still count that watch as set.
+        // events, it does not use up a one-shot watch that the server already has on the path, such
+        // as that of a read sent just before the `setWatches`. So the registry must still count
+        // that watch as set.
         let may_be_catch_up =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -77,8 +78,8 @@ impl<T, W: Clone> Session<T, W> {
         };
         self.remove_from_server(unused);
         if let Some((path, kind)) = missing {
-            // This request has replaced the watch, or did not set it. The server reports only
-            // changes after the given zxid, so start from before the reply.
+            // This request has replaced a child watch on the path, or has not set its own watch.
+            // The server reports only changes after the given zxid, so start from before the reply.
             self.submit_internal(OpCode::SetWatches, Internal::SetMissingWatch { since: zxid_before }, |out| {
                 encode_single_watch(&path, kind, zxid_before, out);
             });

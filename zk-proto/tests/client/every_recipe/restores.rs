@@ -230,6 +230,8 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         let has_same_path = env.expect_kept_node(&*second).await == path;
         // A sequential name repeats, as number 0, only because the server deleted the empty parent.
         let is_sequential = path.ends_with("0000000000");
+        // The restore brings back the node of `first`. If its session survives, and both keepers
+        // use the same fixed path, `second` must adopt that node rather than recreate it.
         let must_adopt_restored_node = has_same_path && !is_sequential && restore.keeps_sessions;
         restore.apply(env, backup).await;
         env.expect_kept_node(&*second).await;
@@ -270,7 +272,8 @@ fn check_waiting(recipe: &Waiting) {
     });
 }
 
-/// Checks that a handle still works after a restore has undone its latest calls.
+/// Checks that a handle still works after a restore has undone its latest calls. `new_handle`
+/// returns a closure that makes one call each time, always on the same recipe handle.
 fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
     // The backup either lacks the recipe's nodes, or has an older state of them.
     for calls_before in [0, 1] {

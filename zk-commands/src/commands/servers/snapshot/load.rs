@@ -60,9 +60,9 @@ impl LoadedTree {
         // Only the final tree matters, so the callback ignores each transaction.
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
-        // `missing_end` holds a failure if a snapshot's name shows that the logs end too early.
-        // That is fatal if the user asked for a specific moment. Otherwise the older tree is still
-        // useful.
+        // `missing_end` (our `incomplete_log_failure`) is set if a snapshot's name shows that the
+        // logs end too early. That is fatal if the user asked for a specific moment. Otherwise the
+        // older tree is still useful.
         match replayed.missing_end {
             None => check_moment_reached(&files, at, last)?,
             Some(failure) if at.is_some() => return Err(failure),
@@ -137,6 +137,7 @@ fn report_wrong_digest(last: Zxid, ignores_digest: bool) -> Result<(), Failure> 
 }
 
 /// Fails or warns if a replay that ended at `last` may not have reached the requested moment.
+/// Without logs, it does so even if no moment was requested.
 ///
 /// A time needs no warning, because it normally falls between two transactions.
 fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result<(), Failure> {
@@ -144,8 +145,9 @@ fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result
         return Ok(());
     }
     if !files.has_logs() {
-        // Without logs, the replay cannot advance from the snapshot to `at`. And a server writes
-        // the snapshot at zxid 0 when it first starts, so all of its data is in the missing logs.
+        // Two cases are fatal:
+        // * `at` is set, but the replay cannot advance to it from the snapshot.
+        // * The snapshot is that of a server's first start (zxid 0), so all data is in the logs.
         if at.is_some() || last == Zxid(0) {
             return Err(Failure::new(Exit::Other, NO_LOGS));
         }

@@ -78,7 +78,8 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
-        // If the current ACL hides the children, the node is changed only if none would be missed.
+        // If the current ACL hides the children, the node is changed only if the new ACL may let
+        // the command list them, or if there are none.
         Ok(!node.hides_children() || self.would_miss_no_child(path))
     }
 

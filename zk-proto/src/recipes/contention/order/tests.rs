@@ -94,8 +94,9 @@ fn every_name_that_ends_with_a_number_is_a_contender() {
 
 #[test]
 fn a_number_whose_hyphen_may_be_a_sign_is_tied_with_all_others() {
-    // The second name is either `theirs-` with a positive number, or `theirs` with a negative one.
-    // Its place is unknown, so all three remain candidates for the first place.
+    // The second name has no `lock-` or `latch-`, so it is either `theirs-` with a positive number,
+    // or `theirs` with a negative one. Its place is unknown, so all three remain candidates for the
+    // first place.
     let names = ["ours_1000000001", "theirs-1000000000", "ours_1000000002"];
     let contenders = names.into_iter().filter_map(parse_sequential);
 

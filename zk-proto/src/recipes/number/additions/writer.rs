@@ -8,7 +8,7 @@
 //! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
 //!   not part of any later attempt.
 //! * An addition that is out of range is left out of the sum, and fails alone.
-//! * A queue's `maybe_applied_below_id` marks the additions that are in a write that may be
+//! * Additions with an id below their queue's `maybe_applied_below_id` are in a write that may be
 //!   applied. If such an addition gets no result, its outcome is unknown.
 
 use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
@@ -45,6 +45,7 @@ impl Writer {
             let on_not_applied = || mark_all_unapplied(queues, path);
             // The compare-and-set loop, which calls `prepare` for each attempt.
             let update = number.update.run_without_deadline(prepare, &on_not_applied);
+            // `first!` is a biased `select!`.
             let result = first! {
                 result = update => result,
                 // All callers have given up, so cancel the update.
@@ -139,7 +140,7 @@ impl Batch {
             // `Declined` means that `prepare_attempt` had nothing to write, because every addition
             // has failed. `results` contains their errors.
             Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
-                // An addition without a result was not part of the attempt.
+                // Each addition of the batch should have a result. One without was not written.
                 let Some(counted) = self.results.get(&id) else { return Reply::NotBatched };
                 counted.clone().map(Outcome::Applied)
             }

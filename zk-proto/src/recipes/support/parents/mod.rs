@@ -6,7 +6,11 @@
 //! a persistent node.
 //!
 //! Each `ensure_*` function creates one node and everything above it, through [`create_missing`].
-//! They differ in the modes of those nodes, and in which of them get the caller's ACL.
+//! They differ in its last three arguments:
+//!
+//! * [`AclSource`]: whether the caller's ACL was given for one node, or also for those above it.
+//! * The modes of the path's last nodes, from the end. The other nodes get the default.
+//! * [`Role`]: whether that ACL is for the path itself (`Node`), or for a child of it (`Parent`).
 
 mod call;
 mod missing;
@@ -91,8 +95,8 @@ pub(in crate::recipes) async fn ensure_ancestors_of(
     ensure_path_as(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
 }
 
-/// Creates a recipe's node in the given mode, and all missing nodes above it. The recipe's `acl`
-/// covers those too.
+/// Creates `path` in the given mode, and all missing nodes above it. The recipe's `acl` covers
+/// those too.
 ///
 /// The ancestors are normally persistent. Those of a container are containers too, if the program
 /// has [asked](crate::client::Builder::container_ancestors) for that.
@@ -108,8 +112,9 @@ pub(in crate::recipes) async fn ensure_path_as(
     create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Node).await
 }
 
-/// Creates the `parent` of a recipe's node in the given mode, and all missing nodes above it. They
-/// normally get `child_acl`, extended if it would keep this client from creating the child.
+/// Creates `parent` in the given mode, and all missing nodes above it, for a child that has
+/// `child_acl`. They normally get that ACL, extended if it would keep this client from creating the
+/// child.
 pub(in crate::recipes) async fn ensure_parent(
     client: &Client,
     parent: &str,

@@ -14,9 +14,10 @@
 //!
 //! * Before the session's expiry, each attempt gets a share of the [`TimeLeft`].
 //! * After it, the session survives only if the ensemble was down: a restarted ensemble keeps it
-//!   for one more timeout. For a round to fit into that time, only one *favoured* server gets the
-//!   limit above, and the others 1.25 s. The first server is favoured in rounds 0 to 3, the second
-//!   in rounds 4 to 7, the third in rounds 8 to 11, and then the first again.
+//!   for one more timeout. For a round to fit into that time, only one *favoured* server gets its
+//!   ordinary limit. The others share a quarter of the timeout: 1.25 s each. The first server is
+//!   favoured in rounds 0 to 3, the second in rounds 4 to 7, the third in rounds 8 to 11, and then
+//!   the first again.
 
 use core::time::Duration;
 
@@ -78,6 +79,7 @@ impl<T, W: Clone> Session<T, W> {
             let requested_timeout = self.config.session_timeout;
             return timing::link_timeout(&self.config, requested_timeout, servers, round);
         }
+        // A favoured server's share is half the timeout, enough for its double limit.
         let share_of_round = after_expiry::attempt_timeout(negotiated_timeout, servers, is_favoured);
         share_of_round.min(self.ordinary_attempt_timeout(round))
     }
@@ -101,10 +103,11 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// With three servers, the first is favoured again from round 12 on, and has its double limit
-    /// in round 13. So after round 1, for example, this returns 13.
+    /// Returns a round in which the first server is favoured and has a long limit. With three
+    /// servers, it is favoured again from round 12 on, so after round 1 this returns 13.
     fn later_round_with_long_first_attempt(&self) -> usize {
         let servers = self.rotation.len();
+        // This runs between two dials, so there is no current one to subtract.
         let next_round = self.dials_since_stable as usize / servers;
         let first_server_favoured_from = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         // The longest limit would hold up the other servers, if there are any.
@@ -124,7 +127,7 @@ impl<T, W: Clone> Session<T, W> {
         self.earlier_dials() / self.rotation.len().max(1)
     }
 
-    /// Returns `dials_since_stable` without the current dial.
+    /// Counts the dials since a connection last worked for a while, without the current one.
     fn earlier_dials(&self) -> usize {
         self.dials_since_stable.saturating_sub(1) as usize
     }

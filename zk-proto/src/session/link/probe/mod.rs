@@ -110,6 +110,7 @@ impl Probe {
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
+                // `record_server_status` derives the status from the zxid.
                 parse_last_zxid(input)
             }
         }
@@ -168,7 +169,8 @@ impl<T, W: Clone> Session<T, W> {
             Answer::LastZxid(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
             // A preferred server is available and up to date.
             Answer::LastZxid(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // The probe has not shown that all servers are behind, so restart the count.
+            // The probe has not shown that all servers are behind, so restart the count of closed
+            // handshakes that triggers these probes.
             Answer::LastZxid(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
             Answer::LastZxid(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }

@@ -99,7 +99,7 @@ fn silent_servers_together_use_up_no_more_than_one_part() {
     let responsive = |silent_servers, servers| Candidate { is_silent: false, silent_servers, servers };
     let silent = |silent_servers, servers| Candidate { is_silent: true, silent_servers, servers };
 
-    // With 13 s left, the budget is 12 s. First none of three servers is silent, and then two.
+    // With 13 s left, the budget is 12 s. `(2, 3)` means that two of three servers are silent.
     assert_eq!(attempt(13_000, responsive(0, 3)), 3_000, "4 parts: 3 responsive + 1 retry");
     assert_eq!(attempt(13_000, responsive(2, 3)), 4_000, "3 parts: 1 responsive + 1 silent + 1 retry");
     assert_eq!(attempt(13_000, silent(2, 3)), 2_000, "the two silent servers split their part");
@@ -140,12 +140,12 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
             let mut took: Duration = (0..servers).map(attempt).sum();
             took += (1..servers).map(|_| backoff(Round::Open { targets: servers })).sum::<Duration>();
 
-            let round = took + backoff(Round::Over { took });
+            let round_duration = took + backoff(Round::Over { took });
 
             // The attempts take up to 3/4 of the timeout. The back-offs between them add 1/20
             // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
             // is 86 % in all.
-            assert!(round <= TIMEOUT * 9 / 10, "{servers} servers: {round:?}");
+            assert!(round_duration <= TIMEOUT * 9 / 10, "{servers} servers: {round_duration:?}");
             assert!(attempt(0) == TIMEOUT / 2, "a slow server is reached");
         }
     }
@@ -190,7 +190,8 @@ fn guards_shorten_only_attempts_at_silent_servers() {
 
     assert_eq!(attempt(next), session.attempt_timeout(next, FAST_CONNECT));
     // The guards' 1 s is simply split among the three servers, without a reserve or a retry. That
-    // gives 333 ms, but the minimum is 400 ms (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`).
+    // gives 333 ms, but the minimum is 400 ms (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`), which
+    // equals `TIMEOUT / 40`.
     assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
 }
 

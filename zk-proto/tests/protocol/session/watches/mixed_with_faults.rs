@@ -8,6 +8,11 @@
 //! If the server now refuses the addWatch, nothing watches `/a`. The session then sets the one-shot
 //! watch separately, with setWatches.
 //!
+//! Before 3.9, a server has a data table and a child table, and each keeps the last watch set on a
+//! path. A persistent or recursive watch is in both. But a recursive watch needs only its data
+//! entry, so a later child watch does it no harm. A later persistent watch would replace the
+//! recursive one, so the session requests it in recursive *mode* too.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. So in `take_events`, `o: Ok` is the result
 //! of a request, and `once: …` the event of a watch. Each `answer` or `refuse` raises the server's
@@ -182,8 +187,8 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set separately");
 }
 
-/// The recursive watch carries the data watch. It cannot carry the child watch, because it misses
-/// unreadable children. So the child watch is also set on the server.
+/// The recursive watch carries the data watch. It cannot carry the child watch, because a recursive
+/// watch gets no events for unreadable children. So the child watch is also set on the server.
 #[test]
 fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     let mut pair = Pair::connected();
@@ -215,8 +220,8 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     // The recursive watch stays on the server, because it still carries the data watch.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
-    // The server may lose a child watch briefly while it sets a recursive one. So a deleted child
-    // fires the child watch, even if only the recursive watch reports it.
+    // The server may lose a child watch briefly while it sets a recursive one. So the session also
+    // derives child events from the recursive watch's events, here from the deletion of a child.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);

@@ -42,7 +42,7 @@ workload! {
     /// Group membership.
     pub struct Groups;
     name: "groups",
-    script: Memberships::default(),
+    script: GroupScript::default(),
     counters: [
         // A member found its path taken by another session's node.
         "conflict",
@@ -130,13 +130,13 @@ fn event_counter(event: &GroupEvent) -> &'static str {
 /// The state that all processes share, as `self.shared`. A `Registry` lists each value as an
 /// `Entry`, with its owning `task`, until that task drops the entry or calls `into_value`.
 #[derive(Default)]
-struct Memberships {
+struct GroupScript {
     ledger: RefCell<DeletionLedger>,
     active_members: Registry<ActiveMember>,
     observers: Registry<Observer>,
 }
 
-impl Script for Memberships {
+impl Script for GroupScript {
     const CHECK: &'static str = "group";
 
     fn start(worker: Worker<Self>) {
@@ -233,7 +233,7 @@ fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayo
         && member.updated == Some(node.mzxid)
 }
 
-impl Worker<Memberships> {
+impl Worker<GroupScript> {
     /// Follows all events, and checks that they come in a possible order.
     async fn observe(self, group: Group, group_index: usize) {
         let Ok(members) = group.members() else { return };
@@ -267,7 +267,7 @@ impl Worker<Memberships> {
                 }
                 let membership = self.prepare_to_leave(&group, member);
                 // Drops the membership, cancels `leave` midway, or awaits it. Injected quota and
-                // ACL errors at or below the group's path are tolerated.
+                // ACL errors at or below the paths in the first argument are tolerated.
                 self.release(&[group.path()], membership, self.choose(&RELEASE_MODES), LEAVE, Membership::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
@@ -288,10 +288,10 @@ impl Worker<Memberships> {
     /// Joins, and checks that the process's own view shows the new member at once. Returns `None`
     /// if `Group::join` fails.
     fn join(&self, group: &Group, group_index: usize) -> Option<Rc<Entry<ActiveMember>>> {
-        let Memberships { ledger, active_members, observers } = &*self.shared;
+        let GroupScript { ledger, active_members, observers } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
-        // All tasks of a process share one `Group`.
+        // All tasks of a process share one `Group`, which knows only that process's ids.
         let has_joined_with_id = active_members
             .all()
             .iter()

@@ -59,8 +59,8 @@ impl ClaimedItem<'_> {
         if store.acl.is_some() {
             return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
         }
-        // The queue has no ACL of its own. Keep the old entry's ACL, unless it protects nothing or
-        // the client has a default ACL.
+        // The queue has no ACL of its own. Keep the old entry's ACL. `acl_to_copy` returns `None`
+        // if that protects nothing, or if the client has a default ACL.
         let acl = acl_to_copy(&store.client, claim.session(), item.path(), &prefix).await?;
         if acl.as_deref().is_some_and(|acl| acl.iter().any(has_masked_digest)) {
             // The server has masked a digest, so the ACL cannot be copied.
@@ -109,8 +109,8 @@ impl ClaimedItem<'_> {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
 
-    /// A requeue renames the entry. The history tracks deliveries by name, so it needs the new
-    /// name to notice that the worker keeps getting the same item.
+    /// A move renames the entry. `offer_history` detects that the worker keeps getting the same
+    /// item. It knows items by name, so it needs the new one.
     fn remember_move(&self, results: &[OpResult]) {
         if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
             self.offer_history.rename_entry(self.item.path(), new_path);
