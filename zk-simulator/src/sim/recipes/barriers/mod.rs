@@ -212,7 +212,7 @@ impl Script for BarrierScript {
 
 /// How a call to enter a room has ended.
 enum EnterOutcome {
-    Entered(DoubleBarrierGuard),
+    Entered(Box<DoubleBarrierGuard>),
     TimedOut,
     Failed(Error),
     Cancelled,
@@ -222,7 +222,7 @@ enum EnterOutcome {
 
 impl From<Result<DoubleBarrierGuard, Error>> for EnterOutcome {
     fn from(result: Result<DoubleBarrierGuard, Error>) -> Self {
-        result.map_or_else(Self::Failed, Self::Entered)
+        result.map(Box::new).map_or_else(Self::Failed, Self::Entered)
     }
 }
 
@@ -257,7 +257,7 @@ impl Worker<BarrierScript> {
         match outcome {
             EnterOutcome::Entered(guard) => {
                 self.check_entered(room_index, &guard, zxid_before);
-                return Some(guard);
+                return Some(*guard);
             }
             EnterOutcome::TimedOut => self.check_withdrawn(room_index, session, zxid_before),
             // Fails the run, unless the client has ended, or an injected quota or ACL has refused a
@@ -281,7 +281,7 @@ impl Worker<BarrierScript> {
                 }
             }
             1..=3 => match barrier.enter_timeout(self.millis(1, 2_500)).await {
-                Ok(Some(guard)) => EnterOutcome::Entered(guard),
+                Ok(Some(guard)) => EnterOutcome::Entered(Box::new(guard)),
                 Ok(None) => EnterOutcome::TimedOut,
                 Err(error) => EnterOutcome::Failed(error),
             },
