@@ -342,6 +342,9 @@ fn leaders_run_their_commands_one_after_the_other() {
 #[test]
 fn an_elected_command_runs_in_each_term_until_it_fails() {
     let (server, zk) = in_memory();
+    // Creates a persistent parent. The election would create a container, and the sequence numbers
+    // would restart if the server deleted that between two terms.
+    zk.ok("create -p /elections/a");
     let mut running = start_script(&zk, "elect /elections/a --again", EXITS_ON_SIGNAL);
     // The script exits with 9 after each lost term. That does not count as a failure, because `zk`
     // has told it to end.

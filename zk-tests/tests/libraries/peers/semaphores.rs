@@ -74,9 +74,24 @@ fn contender(context: &TestContext, kind: ContenderKind) -> Contender {
     }
 }
 
+/// If the challenger is kazoo, creates the parent that it shares with the holder as a persistent
+/// node. The holder would create a container, and kazoo fails if the server deletes that.
+fn create_parent_for_kazoo(client: &Client, path: &str, challenger: ContenderKind, holder: ContenderKind) {
+    if challenger != ContenderKind::Kazoo {
+        return;
+    }
+    let parent = match holder {
+        // kazoo creates no containers.
+        ContenderKind::Kazoo => return,
+        ContenderKind::Ours(SemaphoreLayout::Kazoo) => format!("{path}-__lock__"),
+        ContenderKind::Ours(_) | ContenderKind::Curator | ContenderKind::CuratorsMutex => path.to_owned(),
+    };
+    client.create(&parent, b"").wait().unwrap();
+}
+
 #[test]
 fn contenders_wait_for_each_other_as_documented() {
-    assert_exclusion(&KINDS, contender, waits_for);
+    exclusion::assert_exclusion_with_setup(&KINDS, contender, waits_for, create_parent_for_kazoo);
 }
 
 fn compatible_layout(library: Library) -> SemaphoreLayout {

@@ -21,6 +21,9 @@ async fn create_with_numbers_left(server: &TestServer, client: &Client, path: &s
 
 pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
+    // Creates a persistent parent. The lock would create a container, which the server could
+    // delete, with its counter, after any release.
+    ensure_path(&client, "/lock", None).await.unwrap();
     let lock = Lock::new(&client, "/lock").unwrap();
     let guard = with_timeout(lock.acquire()).await.unwrap();
     assert_eq!(guard.remaining_sequence(), i32::MAX.unsigned_abs());

@@ -8,7 +8,7 @@ use std::{
 use zk_blocking::Client;
 
 use super::{
-    context::TestContext,
+    context::{TestContext, context_and_client},
     peer::{Peer, PeerRequest},
     polled_future::{PolledFuture, block_on},
 };
@@ -102,8 +102,20 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
     contender: impl Fn(&TestContext, K) -> Contender,
     waits_for: impl Fn(K, K) -> bool,
 ) {
+    assert_exclusion_with_setup(kinds, contender, waits_for, |_, _, _, _| {});
+}
+
+/// Like [`assert_exclusion`], but calls `setup(client, path, challenger, holder)` before each pair
+/// competes.
+#[track_caller]
+pub(crate) fn assert_exclusion_with_setup<K: Copy + Debug>(
+    kinds: &[K],
+    contender: impl Fn(&TestContext, K) -> Contender,
+    waits_for: impl Fn(K, K) -> bool,
+    setup: impl Fn(&Client, &str, K, K),
+) {
     // Each pair of kinds competes at a path of its own.
-    let context = TestContext::new();
+    let (context, client) = context_and_client();
     let contenders = || kinds.iter().map(|kind| (*kind, contender(&context, *kind))).collect::<Vec<_>>();
     let holders = contenders();
     let challengers = contenders();
@@ -111,6 +123,7 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
     for (i, (holder, hold)) in holders.iter().enumerate() {
         for (j, (challenger, challenge)) in challengers.iter().enumerate() {
             let path = format!("/contest-{i}-{j}");
+            setup(&client, &path, *challenger, *holder);
             let held = hold(&path).wait_for_guard();
             let mut acquisition = challenge(&path);
             let is_waiting = acquisition.is_waiting();
