@@ -44,8 +44,8 @@ pub(super) fn parse_all(text: &str) -> Option<Vec<Connection>> {
 pub(super) fn parse(line: &str) -> Option<Connection> {
     let (peer, rest) = line.strip_prefix(' ')?.split_once('(')?;
     let peer = match peer.strip_prefix('/') {
-        // The number in brackets is the interest set of the server's selector. Addresses may
-        // contain brackets too.
+        // Strip the trailing `[1]`, the interest set of the server's selector. Search from the
+        // right, because IPv6 addresses have brackets too.
         Some(peer) => peer.strip_suffix(']')?.rsplit_once('[')?.0,
         // ClickHouse Keeper writes neither the slash nor this number.
         None => peer,

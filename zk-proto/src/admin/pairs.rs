@@ -48,7 +48,7 @@ fn is_heading(line: &str) -> bool {
 }
 
 fn split(line: &str) -> Option<(&str, &str)> {
-    // Looks for a tab first, because names of `mntr` may contain `=`. Splits at the first
+    // Looks for a tab first, because metric names may contain `=`. Splits at the first
     // separator, because values may contain any character.
     let pair = line.split_once('\t').or_else(|| line.split_once('=')).or_else(|| line.split_once(": "));
     pair.filter(|(name, _)| !name.is_empty())

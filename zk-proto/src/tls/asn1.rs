@@ -90,8 +90,8 @@ impl<'a> Der<'a> {
         Ok(None)
     }
 
-    /// Reads a sequence that begins with an object identifier. Returns the identifier with dots,
-    /// and the rest of the sequence.
+    /// Reads a sequence that begins with an object identifier. Returns the identifier, such as
+    /// `2.5.4.3`, and the rest of the sequence.
     pub(super) fn sequence_with_oid(&mut self) -> Result<(String, Self), Malformed> {
         let mut fields = self.enter(SEQUENCE)?;
         // The `der` crate cannot represent every private OID. No caller looks for such an OID.

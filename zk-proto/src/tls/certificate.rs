@@ -1,5 +1,5 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
-#![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "only stores look for issuers"))]
+#![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "some items serve only key stores"))]
 
 use rustls::{CertificateError, Error, crypto::CryptoProvider};
 
@@ -16,7 +16,7 @@ const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 const EXTENSIONS: u8 = 0xA3;
 
-/// A certificate, which is not verified.
+/// A parsed, unverified certificate.
 pub(super) struct Certificate<'a> {
     pub(super) serial_number: &'a [u8],
     pub(super) issuer: &'a [u8],
@@ -72,7 +72,6 @@ impl<'a> Certificate<'a> {
         Ok(extension.enter(SEQUENCE)?.read_if(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
     }
 
-    /// Returns whether the key of `issuer` has signed this, by any algorithm of the provider.
     pub(super) fn is_signed_by(&self, issuer: &Certificate<'_>, provider: &CryptoProvider) -> bool {
         issuer.has_signed(self.der.0, provider)
     }

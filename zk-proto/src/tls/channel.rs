@@ -171,8 +171,8 @@ impl Channel {
                     false
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => {
-                    // `tls_messages` has the data, and is sent first. So rustls may
-                    // treat it as transmitted.
+                    // The data is in `tls_messages`, which is sent before any other output. So
+                    // rustls may treat it as transmitted.
                     data.done();
                     false
                 }
@@ -207,14 +207,14 @@ impl Channel {
         self.queued.has_remaining()
     }
 
-    /// Encrypts as much of the machine's output as one write should take.
+    /// Encrypts up to `ENCRYPT_BATCH_BYTES` of the queued output.
     pub(super) fn encrypt(&mut self) -> Result<Transmit, ChannelError> {
         let Self { connection, incoming, queued, .. } = self;
         let mut left = queued.remaining().min(ENCRYPT_BATCH_BYTES);
         // Reuse the previous buffer if the transport has dropped it. That saves zeroing a new one.
         let mut out = mem::take(&mut self.encrypt_buffer).try_into_mut().unwrap_or_default();
-        // Each chunk of the `Transmit` can end in a partial record. Allow for three chunks: a large
-        // payload, and the bytes before and after it.
+        // Each chunk of `queued` can end in a short record, with its own overhead. The 3 allows for
+        // three chunks: a large payload, and the bytes before and after it.
         let estimate = left + (left / MAX_FRAGMENT_BYTES + 3) * MAX_RECORD_OVERHEAD;
         if out.len() < estimate {
             out.resize(estimate, 0);
@@ -247,7 +247,7 @@ impl Channel {
     }
 }
 
-/// Appends one decrypted record. An empty buffer is sized for the pending `ciphertext_bytes`.
+/// Appends one decrypted record. `ciphertext_bytes` estimates how much plaintext is coming.
 ///
 /// A record may hold the end of a large ZooKeeper frame and the start of the next one. Growing the
 /// buffer would copy the large frame. So this fills it, lets `consume` remove the complete frames,

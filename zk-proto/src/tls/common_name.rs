@@ -29,8 +29,8 @@ impl CommonNames {
         Self { constrained_roots: constrained.map(|root| root.subject.to_vec()).collect() }
     }
 
-    /// Verifies the name in a certificate that is otherwise valid. Returns `name_error`, the error
-    /// of webpki, if the common name does not apply.
+    /// Matches `server` against the common name, after webpki has failed only with `name_error`.
+    /// Returns that error if the certificate lists hosts as subject alternative names.
     pub(super) fn verify(
         &self,
         end_entity: &CertificateDer<'_>,

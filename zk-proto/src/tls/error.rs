@@ -118,8 +118,8 @@ fn advice(error: &rustls::Error) -> Option<&'static str> {
     }
 }
 
-/// Returns whether a server has presented a certificate with CA:TRUE. rustls has no variant for
-/// this error of webpki, which is not a direct dependency.
+/// Returns whether a server has presented a CA certificate as its own. This compares text, because
+/// rustls has no variant for the error, and webpki is not a direct dependency.
 pub(super) fn is_authority_as_server(error: &OtherError) -> bool {
     error.0.to_string() == "CaUsedAsEndEntity"
 }

@@ -40,7 +40,8 @@ pub(super) fn pair_with_key(
     let mut key_error = None;
     for stored in &keys {
         let Some(signer) = load_key(stored, &chain, provider) else {
-            // A partial key on a supported curve is not at fault: no certificate completes it.
+            // A partial key on a supported curve fails to load if its certificate is missing.
+            // Report that as a certificate error, below.
             let lacks_certificate = PartialEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
             if !lacks_certificate {
                 key_error.get_or_insert_with(|| describe_bad_key(stored));
@@ -101,7 +102,7 @@ const EC_PUBLIC_KEY: &str = "1.2.840.10045.2.1";
 struct PartialEcKey<'a>(&'a [u8]);
 
 impl<'a> PartialEcKey<'a> {
-    /// Returns `None` for any other key.
+    /// Returns `None` unless `key` is an EC key without its public half.
     fn new(key: &'a PrivateKeyDer<'_>) -> Option<Self> {
         let mut sec1 = match key {
             PrivateKeyDer::Sec1(key) => Der(key.secret_sec1_der()),

@@ -16,8 +16,7 @@ use super::{
 };
 use crate::system;
 
-/// The size of the largest store, or file of certificates and keys. Java's `cacerts` has less than
-/// 200 KiB.
+/// The size limit of a key store or PEM file. Java's `cacerts` has less than 200 KiB.
 pub(super) const MAX_FILE_BYTES: usize = 4 << 20;
 
 /// A file, or bytes that the caller has given.
@@ -95,8 +94,8 @@ impl LoadedFiles {
         }
         let contents = match self.read(path, limit) {
             Ok(contents) => contents,
-            // A setting that should name a file often has the file's text instead. Use it as the
-            // contents: an `Unreadable` error would print it, and it may be a private key.
+            // Users often pass a file's text in place of its path. Accept that, because an
+            // `Unreadable` error would print the text, which may be a private key.
             Err(_) if is_file_contents(path) => path.as_os_str().as_encoded_bytes().into(),
             Err(error) => return Err(TlsError::Unreadable { path: without_password(path), error }),
         };

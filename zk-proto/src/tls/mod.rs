@@ -1,9 +1,9 @@
 //! TLS, as a state machine without IO.
 //!
-//! rustls is sans-IO too, so TLS needs no transport: [`Secured`] wraps a
-//! [`Machine`](crate::Machine) and implements that trait itself, with ciphertext on the outside. A
-//! client's [`Driver`](crate::client::Driver) contains it, so adapters and your own loops support
-//! TLS without any code. If you drive a bare [`Session`](crate::Session), wrap it yourself.
+//! [`Secured`] wraps a [`Machine`](crate::Machine) and implements that trait itself, with
+//! ciphertext on the outside. A client's [`Driver`](crate::client::Driver) already contains a
+//! `Secured`, so adapters and your own event loops need no TLS code. If you drive a bare
+//! [`Session`](crate::Session), wrap it yourself.
 //!
 //! ```no_run
 //! # #[cfg(feature = "client")]
@@ -28,12 +28,13 @@
 //!
 //! # What is verified
 //!
-//! The client verifies the server's certificate against the given roots (or those of the platform,
-//! with the feature `tls-platform`), its validity, revocation lists if there are any, and its name.
-//! That is the name in the connect string, unless [another](Tls::server_name) is given; the same
-//! name is sent to the server (SNI), unless it has an underscore, which Java's servers refuse
-//! there. An address is compared with the certificate's IP addresses.
-//! The certificate's common name counts only with [`TlsBuilder::accept_common_name`].
+//! The client verifies the server's certificate against the given roots (or the platform's, with
+//! the feature `tls-platform`). It also checks the dates, any revocation lists, and the name.
+//!
+//! The expected name is the host in the connect string, unless [`Tls::server_name`] overrides it.
+//! An address is compared with the certificate's IP addresses. The common name counts only with
+//! [`TlsBuilder::accept_common_name`]. The client sends the expected name as SNI, unless it has an
+//! underscore, which Java servers refuse.
 //!
 //! ZooKeeper requires a client certificate by default (`ssl.clientAuth=need`), and gives the client
 //! the id `x509:<subject>`.
@@ -156,9 +157,9 @@ impl Tls {
         Ok(self)
     }
 
-    /// Returns how often the files of the [builder](TlsBuilder) had changed and were unusable, so
-    /// that the previous certificates stayed in use. Each change counts once, when a connection
-    /// finds it.
+    /// Returns how often reloading the [builder](TlsBuilder)'s files has failed, so that the
+    /// previous certificates stayed in use. Each unusable change counts once, at the next
+    /// connection attempt.
     pub fn reload_failures(&self) -> u64 {
         self.reload_failures.load(Ordering::Relaxed) as u64
     }

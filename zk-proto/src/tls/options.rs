@@ -97,8 +97,8 @@ impl TlsBuilder {
 
     /// Trusts the certificates in a trust store, as [`roots_file`](Self::roots_file) does.
     ///
-    /// As in ZooKeeper's Java client, these are its trusted entries, not the certificates of its
-    /// keys or their issuers. In a store without keys, and in PEM, all certificates are trusted.
+    /// As in ZooKeeper's Java client, only trusted-certificate entries count, not the chains of
+    /// private keys. In a store without keys, and in PEM, all certificates are trusted.
     #[cfg(feature = "tls-stores")]
     pub fn roots_store(mut self, store: KeyStore) -> Self {
         self.roots.push(RootSource::Store(store));
@@ -136,8 +136,8 @@ impl TlsBuilder {
         self
     }
 
-    /// Sets the password of the private key: of an encrypted PEM key, or of a key whose password
-    /// differs from its store's. A key that is not encrypted ignores it.
+    /// Sets the password of an encrypted PEM key, or of a key whose password differs from its
+    /// store's. It is ignored if the key is not encrypted.
     ///
     /// A PEM key may be PKCS #8 (`ENCRYPTED PRIVATE KEY`), with the algorithms and limits of a
     /// [`KeyStore`], or in OpenSSL's traditional format (`DEK-Info`) with AES or triple DES in CBC

@@ -103,8 +103,8 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
     let objects = parse_objects(&text)?;
     let mut found = Vec::new();
     for object in objects.iter().filter(|object| object.is(kind)) {
-        // Only OpenSSL's traditional encryption keeps a plain key's label. `describe_missing`
-        // reports the label `ENCRYPTED PRIVATE KEY`.
+        // A key in OpenSSL's traditional encrypted format has the label of an unencrypted key, so
+        // it passes the filter. `describe_missing` reports other encrypted keys.
         if object.is_encrypted_key() {
             return Err(ENCRYPTED.into());
         }

@@ -64,7 +64,7 @@ impl Reloading {
             return Ok(Reload::Unchanged);
         }
         state.last_read_hash = files_hash;
-        // The hashes are equal if a bad change was reverted.
+        // If a bad change was reverted, the files match `config` again, and no rebuild is needed.
         if files_hash != state.config_hash {
             state.config = Arc::new(self.builder.build_config(&files?)?);
             state.config_hash = files_hash;
@@ -78,7 +78,7 @@ impl Source for Reloading {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = self.reload(&mut state);
         let config = state.config.clone();
-        // A `tracing` subscriber is the caller's code, and may open a connection itself.
+        // Unlock before logging, because a `tracing` subscriber may open a connection itself.
         drop(state);
         if outcome.is_err() {
             self.failures.fetch_add(1, Ordering::Relaxed);

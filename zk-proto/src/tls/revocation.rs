@@ -79,7 +79,8 @@ impl Revocations {
                 if crl.issuer != authority.subject || checked_scopes.contains(&ca_scope) {
                     continue;
                 }
-                // Otherwise the next check would skip this CRL, and miss its revocations.
+                // `has_signed` is false for an unsupported algorithm. Fail here, so that such a CRL
+                // is not silently skipped.
                 if !crl.has_supported_algorithm(provider) {
                     return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
                 }

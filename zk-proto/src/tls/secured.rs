@@ -169,8 +169,8 @@ impl<M: Machine> Machine for Secured<M> {
         if error.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
-        // `decrypt` calls this when its buffer is full. The rest is delivered below, and so is
-        // plaintext that comes with the handshake: `handle_connected` must precede any input.
+        // `decrypt` calls this to drain a full buffer. During the handshake it delivers nothing,
+        // because the machine must get `handle_connected` before any input.
         let mut consume = |plain: &mut BytesMut| {
             if was_established {
                 machine.handle_input(link, plain, now);
@@ -188,9 +188,8 @@ impl<M: Machine> Machine for Secured<M> {
             // Even if `decrypt` has failed, the plaintext before the failure is valid.
             machine.handle_input(link, &mut channel.plaintext, now);
             if channel.plaintext.is_empty() && channel.plaintext.capacity() < LARGE_BYTES {
-                // Free a small buffer so that an idle link keeps none, at the cost of an allocation
-                // per read. A large buffer was reserved by the session for a large frame, and the
-                // session releases it.
+                // Free the buffer, so that an idle link holds none. A large buffer stays: the
+                // machine has reserved it for a large frame, and releases it itself.
                 channel.plaintext = BytesMut::new();
             }
         }

@@ -53,13 +53,14 @@ impl Verifier {
         let chain_crls = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
-        let uses_only_some_crls = !chain_crls.is_empty() && chain_crls.len() < self.revocations.crls.len();
+        // Never retry with no CRLs, because webpki would then skip the revocation check.
+        let can_retry_with_fewer_crls = !chain_crls.is_empty() && chain_crls.len() < self.revocations.crls.len();
         let outcome = verify(webpki);
-        if outcome.is_ok() || !uses_only_some_crls {
+        if outcome.is_ok() || !can_retry_with_fewer_crls {
             return outcome;
         }
         // webpki may have picked the CRL of another key with the same issuer name. Retry with only
-        // this chain's CRLs. There must be some: an empty list would disable the check.
+        // this chain's CRLs.
         let for_chain = self.webpki_with_crls(chain_crls).map_err(|error| Error::General(error.to_string()))?;
         verify(&for_chain)
     }
@@ -86,7 +87,6 @@ impl ServerCertVerifier for Verifier {
         };
         if !self.accepts_any_name {
             let Some(common_names) = &self.common_names else { return Err(name_error) };
-            // Returns `name_error` if the common name does not apply.
             common_names.verify(end_entity, intermediates, server_name, name_error)?;
         }
         Ok(ServerCertVerified::assertion())

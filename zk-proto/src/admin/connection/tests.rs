@@ -12,13 +12,14 @@ fn a_connection_with_a_session_has_all_values() {
     assert_eq!(with.session(), Some(SessionId(0x0100_000f_0a0b_0001)));
     assert_eq!(with.get("lop"), Some("GETD"));
     assert_eq!(with.number("to"), Some(10_000));
-    assert_eq!(with.number("lcxid"), None, "it is hexadecimal");
+    assert_eq!(with.number("lcxid"), None, "`number` must not parse hexadecimal");
     assert_eq!(without.peer.as_str(), "10.0.0.9:5");
     assert_eq!(without.session(), None);
 }
 
 #[test]
 fn a_line_of_another_form_is_rejected() {
+    // An empty line, and lines without the leading space, the `[0]`, the `)` and the `=`.
     for line in ["", "/1:2[0](a=1)", " /1:2(a=1)", " /1:2[0](a=1", " /1:2[0](a)"] {
         assert_eq!(parse(line), None, "{line:?}");
     }

@@ -6,14 +6,15 @@ fn the_status_of_clickhouse_keeper_is_parsed() {
     struct Case {
         sent_label: &'static str,
         zxid: &'static str,
-        expected: i64,
+        expected_zxid: i64,
     }
     let cases = [
-        Case { sent_label: "Sent", zxid: "0x2a", expected: 42 },
-        Case { sent_label: "Sent ", zxid: "42", expected: 42 },
-        Case { sent_label: "Sent", zxid: "0x", expected: 0 },
+        Case { sent_label: "Sent", zxid: "0x2a", expected_zxid: 42 },
+        // Older releases write `Sent : 40` and a decimal zxid.
+        Case { sent_label: "Sent ", zxid: "42", expected_zxid: 42 },
+        Case { sent_label: "Sent", zxid: "0x", expected_zxid: 0 },
     ];
-    for Case { sent_label, zxid, expected } in cases {
+    for Case { sent_label, zxid, expected_zxid } in cases {
         let text = alloc::format!(
             "ClickHouse Keeper version: v24.8.4.13-stable-5319\nClients:\n [::1]:4100(recved=3,sent=2)\n\n\
              Latency min/avg/max: 0/1/25\nReceived: 41\n{sent_label}: 40\nConnections: 1\nOutstanding: 0\n\
@@ -24,7 +25,7 @@ fn the_status_of_clickhouse_keeper_is_parsed() {
 
         assert_eq!(status.version, "v24.8.4.13-stable-5319");
         assert_eq!(status.sent, Some(40), "{text}");
-        assert_eq!(status.zxid, Some(Zxid(expected)), "{text}");
+        assert_eq!(status.zxid, Some(Zxid(expected_zxid)), "{text}");
         assert_eq!(status.mode, Some(Mode::Follower));
         assert_eq!(status.others, Vec::new());
         let [client] = &status.connections_in_short[..] else { panic!("{text}") };
@@ -56,7 +57,7 @@ fn all_lines_of_a_status_are_parsed() {
 }
 
 #[test]
-fn stat_lists_the_connections_in_short() {
+fn stat_lists_connections_without_sessions() {
     let text = "Zookeeper version: 3.9.3\nClients:\n /127.0.0.1:41234[0](queued=0,recved=1,sent=0)\n \
                 /[0:0:0:0:0:0:0:1]:5[1](queued=2,recved=3,sent=4)\n\nLatency min/avg/max: 0/0.0/0\nMode: standalone\n";
 

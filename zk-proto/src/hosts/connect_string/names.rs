@@ -78,7 +78,7 @@ pub(super) fn find_quote_or_separator(entry: &str) -> Option<char> {
     }
     let (at, character) =
         entry.char_indices().find(|(_, c)| c.is_whitespace() || matches!(c, ';' | '，' | '、' | '；'))?;
-    // For example "host: 2181", which names one server.
-    let is_around_port = entry[..at].ends_with(':') || entry[at..].trim_start().starts_with(':');
-    (!is_around_port).then_some(character)
+    // Next to a colon, as in "host: 2181", the character does not separate two servers.
+    let is_next_to_colon = entry[..at].ends_with(':') || entry[at..].trim_start().starts_with(':');
+    (!is_next_to_colon).then_some(character)
 }

@@ -62,7 +62,7 @@ fn end_of_servers(text: &str) -> usize {
 }
 
 /// Returns the server part of the text, and fails if there is a chroot.
-pub(super) fn split_without_chroot(text: &str) -> Result<&str, ConnectStringError> {
+pub(super) fn reject_chroot(text: &str) -> Result<&str, ConnectStringError> {
     match split_off_chroot(text)? {
         (servers, "") => Ok(servers),
         (_, chroot) => Err(ConnectStringError::new(chroot, ConnectStringErrorReason::UnexpectedChroot)),
@@ -80,7 +80,7 @@ pub(super) fn parse_server(entry: &str) -> Result<Server, ConnectStringError> {
     parse_entry(entry).map_err(|reason| ConnectStringError::new(entry, reason))
 }
 
-/// Parses `[scheme://]host[:port]` or `dns-srv://name`. `parse_server` adds the entry to an error.
+/// Parses `[scheme://]host[:port]` or `dns-srv://name`.
 fn parse_entry(entry: &str) -> Result<Server, ConnectStringErrorReason> {
     if entry.is_empty() {
         return Err(ConnectStringErrorReason::EmptyEntry);

@@ -31,7 +31,8 @@ impl ProtectedCreate<'_> {
         let (client, request, _) = self.call.parts();
         let client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
-        // Not `new_node_guid`: the client deletes nodes with such a GUID if no guard owns them.
+        // Use a plain GUID, because the node outlives its guard. With the tagged GUID of
+        // `new_node_guid`, the client would delete it as an orphan.
         let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
 
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
@@ -46,7 +47,7 @@ impl ProtectedCreate<'_> {
         with_late_write_tracker(client, create, finish).await
     }
 
-    /// Steps 1 and 2: sends and searches in turn. Gives up if the create keeps causing disconnects.
+    /// Runs steps 1 and 2. Gives up if the create keeps causing disconnects.
     async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
         let client = &guard.client().clone();
         let session = guard.session();
@@ -90,8 +91,8 @@ impl ProtectedCreate<'_> {
     /// Sends the create once, and creates missing ancestors if the call asks for that.
     /// `disconnects` is the number of connections that earlier attempts may have broken.
     ///
-    /// This uses the caller's client, not the one for internal requests (`for_recipe`), so the
-    /// create counts as a write of the program.
+    /// The create counts as the program's own write, so this does not use `for_recipe`, which marks
+    /// requests as internal.
     async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
         let (client, request, timeout) = self.call.parts();
         // The client may have a function that chooses the default ACL by path. Call it here with
@@ -116,7 +117,7 @@ impl ProtectedCreate<'_> {
     }
 }
 
-/// The search follows a lost create, so its errors say that the create may have been applied.
+/// Searches for the node after a lost reply. Any error says that the create may have been applied.
 async fn find_node(
     client: &Client,
     session: SessionId,

@@ -19,7 +19,8 @@ use crate::{
 
 impl Reconciler {
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
-        // With a UUID in its name, the node can be found without its number.
+        // `InDoubt`: a sequential create is unanswered. Its number is needed to identify the node,
+        // unless the name has a UUID.
         if self.location == Location::InDoubt && !self.spec.has_uuid_in_name {
             self.wait_for_sequence_number().await;
         }
@@ -42,8 +43,8 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Returns whether the server refused the last step, and this session has neither seen nor
-    /// written the node. Then no ephemeral node exists. A persistent one may be older.
+    /// Returns whether the server refused the last step, and there is no node to delete. That is
+    /// certain only for an ephemeral node, because a persistent one may predate this session.
     fn is_refused_without_node(&self) -> bool {
         self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.node.is_seen_or_maybe_written
     }
@@ -55,7 +56,7 @@ impl Reconciler {
         match step.await.effect {
             Effect::SequentialCreated { path, .. } => self.location = Location::Known(path.into()),
             Effect::Failed { step, .. } => self.location.handle_failure(step),
-            // Only steps that know the path have these results.
+            // These cannot occur while the path is unknown.
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }
     }
@@ -69,7 +70,6 @@ impl Reconciler {
                 return Ok(());
             }
         };
-        // The context sends requests in `session`, for the node's path or else its prefix.
         self.context(session).remove(known_path).await
     }
 

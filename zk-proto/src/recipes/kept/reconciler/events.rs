@@ -8,7 +8,7 @@
 //! | `Idle` | nothing else |
 //! | `Stepping` | the replies to its requests |
 //! | `Watching` | a watch event, the time to renew a TTL, new data, or a retry request |
-//! | `Refused` (by the server) | the same, or the end of the delay |
+//! | `Refused` (by the server) | the events of `Watching`, or the end of the delay |
 //! | `BackingOff` | the end of the delay, or a retry request |
 
 use std::future::pending;

@@ -10,7 +10,7 @@
 //! | the session has ended | waits for a new one |
 //! | throttling | backs off |
 //! | a *refusal*: an ACL, a quota or a read-only server | reports it, and retries after a back-off or a watch event |
-//! | another permanent error, such as an ephemeral parent | reports it, and stops trying |
+//! | another permanent error, such as an ephemeral parent | reports it, and schedules no retry |
 //! | any other error | reports it, and backs off |
 
 use super::{KeptState, Phase, Reconciler, StepContext, StepKind};
@@ -78,9 +78,9 @@ impl Reconciler {
             (StepKind::Read, Some(ErrorCode::NoAuth)) if self.overwrites_foreign_data() => {
                 self.overwrite_unreadable_node();
             }
-            // This arm comes first, because `is_permanent` includes ACL and quota errors.
+            // ACL and quota errors are permanent too, but are retried, so test for them first.
             _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
-            _ if is_permanent(error) => self.fail_and_stop(error),
+            _ if is_permanent(error) => self.fail_without_retry_timer(error),
             _ => self.fail_and_retry_later(error),
         }
     }
@@ -93,8 +93,8 @@ impl Reconciler {
 
     fn is_due_to_changed_node(&self, error: &Error, step: StepKind) -> bool {
         match error.code() {
-            // A sequential node has no path to check until its number is known. `TakeOver` replaces
-            // another owner's node with a delete and a create.
+            // `TakeOver` creates the node too, after deleting another owner's. An unknown location
+            // is excluded, because there is no path to check for the change.
             Some(ErrorCode::NodeExists) => {
                 self.location.is_known() && matches!(step, StepKind::Create | StepKind::TakeOver)
             }
@@ -125,12 +125,12 @@ impl Reconciler {
 
     /// Gives up because another owner's node is at the path, and the policy is `OnForeign::Fail`.
     pub(super) fn fail_on_foreign_node(&mut self) {
-        self.fail_and_stop(&Error::Server(ErrorCode::NodeExists));
+        self.fail_without_retry_timer(&Error::Server(ErrorCode::NodeExists));
         self.unwatch_unless_create_may_be_late();
     }
 
-    /// A stalled server may still apply a create whose reply was lost. That create can succeed once
-    /// the other node is deleted, so the task must then hear of the deletion.
+    /// Drops the watch, unless a stalled server may still apply a create whose reply was lost. That
+    /// create can succeed once the other node is deleted, so the task must see the deletion.
     fn unwatch_unless_create_may_be_late(&mut self) {
         match self.spec.lost_creates.oldest_tracker() {
             Some(tracker) => tracker.clear_unless_may_be_late(&self.client, &mut self.node.watcher),
@@ -138,9 +138,9 @@ impl Reconciler {
         }
     }
 
-    /// Reports `error`, and stops trying: `Watching` has no retry timer. The task resumes if a
-    /// remaining watch fires, the client reconnects, or the caller sets data or asks for a retry.
-    fn fail_and_stop(&mut self, error: &Error) {
+    /// Reports `error`. The task retries only if a watch fires, the client reconnects, or the
+    /// caller sets data or asks for a retry.
+    fn fail_without_retry_timer(&mut self, error: &Error) {
         self.publish_failure(error);
         self.phase = Phase::Watching;
     }
@@ -152,8 +152,8 @@ impl Reconciler {
     }
 }
 
-/// Returns whether the server would return the same error again, unless an operator steps in.
-/// `Kept::established` fails on all of these. The task still retries ACL and quota errors.
+/// Returns whether the error would recur until an operator steps in, for example by changing an
+/// ACL. `Kept::established` then fails instead of waiting.
 pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(

@@ -8,8 +8,9 @@
 //! 3. When the delay ends, the task sets `may_repair_without_delay`, and checks the node again. If
 //!    it is still missing, the repair runs at once.
 //!
-//! The *desired data* is what the caller has last set, or the task has accepted since. Each value
-//! from the caller gets the next *generation* number. `known_data` says which the node last had.
+//! The *desired data* is the data that the node should have. The caller sets it, and each new value
+//! gets the next *generation* number. With `OnChange::Accept`, another client's write can replace
+//! it. `known_data` records the generation that the node had when last seen.
 
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ impl Reconciler {
     /// that it is missing.
     pub(super) fn act_on_last_stat(&mut self) {
         let Some(session) = self.session else { return };
-        let generation = self.load_desired_data().generation;
+        let generation = self.acknowledge_desired_data().generation;
         let view = LocalView {
             session,
             former_sessions: &self.former_sessions,
@@ -87,12 +88,11 @@ impl Reconciler {
 
     /// Replaces the node with one that this client creates.
     fn start_take_over(&mut self, current: Stat) {
-        let desired = self.load_desired_data();
+        let desired = self.acknowledge_desired_data();
         self.start(|context| context.take_over(current, desired));
     }
 
     fn recreate(&mut self) {
-        // Forget which of the caller's values the deleted node had.
         self.known_data = None;
         self.publish(KeptState::Pending);
         self.repair_or_back_off(Self::start_create);
@@ -101,7 +101,7 @@ impl Reconciler {
     /// Handles the result of a read. If another client has changed the data, [`OnChange`] decides
     /// whether to overwrite it, or to accept it as the desired data.
     pub(super) fn accept_or_overwrite(&mut self, data: Bytes, stat: Stat) {
-        let desired = self.load_desired_data();
+        let desired = self.acknowledge_desired_data();
         self.node.last_stat = Some(stat);
         let differs = data != desired.data;
         if differs && self.overwrites_foreign_data() {

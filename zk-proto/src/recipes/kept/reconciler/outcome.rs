@@ -63,8 +63,8 @@ impl Reconciler {
 
     /// Records which data the node has now. `generation` grows each time the caller sets new data.
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
-        // Servers before 3.9 do not return the `Stat` of a node that a multi creates. Use
-        // the check's `mzxid` instead, if version 0 shows that nothing was written since.
+        // `mzxid` is `None` after a create in a multi, for which servers before 3.9 return no
+        // `Stat`. Use the check's `mzxid` then, if version 0 shows that nothing was written since.
         let checked_mzxid = self.node.last_stat.filter(|stat| stat.version == 0).map(|stat| stat.mzxid);
         self.known_data = mzxid.or(checked_mzxid).map(|mzxid| KnownData { generation, mzxid });
     }

@@ -27,11 +27,12 @@ impl Reconciler {
     }
 
     pub(super) fn publish_failure(&self, error: &Error) {
+        let confirmed_generation = None;
         let mut is_new = false;
         self.status.update(|status| {
             is_new = status.logged_error.as_ref() != Some(error);
             status.logged_error = Some(error.clone());
-            status.publish(KeptState::Failed(error.clone()), None)
+            status.publish(KeptState::Failed(error.clone()), confirmed_generation)
         });
         if is_new {
             Report::KeptNodeFailed(error).emit(&self.client, &self.spec.path);
@@ -45,8 +46,8 @@ impl Reconciler {
         }
     }
 
-    /// Reports that the node has the caller's data. `generation` numbers that data, because the
-    /// caller may have replaced it by now.
+    /// Reports that the node has this `generation` of the caller's data. The caller may have set
+    /// a newer one by now.
     pub(super) fn publish_up_to_date(&self, stat: Stat, generation: u64) {
         let Some(state) = self.present_state(stat) else { return };
         let mut has_recovered = false;
@@ -62,7 +63,7 @@ impl Reconciler {
     /// Returns `None` while the number of a sequential node is unknown.
     fn present_state(&self, stat: Stat) -> Option<KeptState> {
         let path = self.location.path()?.clone();
-        // `SharedStatus::publish` computes `is_current`.
+        // `is_current` is a placeholder, which `SharedStatus::publish` overwrites.
         Some(KeptState::Present(Presence { path, created: stat.czxid, is_current: false }))
     }
 

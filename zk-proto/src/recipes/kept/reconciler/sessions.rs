@@ -47,8 +47,8 @@ impl Reconciler {
         if expects_node { self.start_check() } else { self.start_create() }
     }
 
-    /// If the node's name contains a unique id, that id is derived from the first session's. This
-    /// replaces the provisional name in the path, once.
+    /// A unique id in the node's name depends on the session, so such a name is provisional at
+    /// first. This puts the final name into the path. It does nothing in later sessions.
     fn finalize_name(&mut self, session: SessionId) {
         let Some(name) = Arc::make_mut(&mut self.spec).pending_name.take() else { return };
         Arc::make_mut(&mut self.spec).rename(name.finalize(&self.client, Some(session)));
@@ -73,7 +73,8 @@ impl Reconciler {
             // servers have lost their data, they reuse zxids, and an equal one proves nothing.
             known.mzxid = IMPOSSIBLE_MZXID;
         }
-        // Only an `EphemeralSequential` node can be in doubt, and it ends with its session.
+        // `InDoubt` means that an unanswered create may have made an ephemeral sequential node. Any
+        // such node ends with the old session.
         if self.location == Location::InDoubt {
             self.location = Location::NotCreated;
         }

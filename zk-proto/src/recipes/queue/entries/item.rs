@@ -168,7 +168,7 @@ pub(crate) fn pack_items(items: &[&[u8]]) -> Vec<u8> {
     let mut data = FORMAT_VERSION.to_be_bytes().to_vec();
     for item in items {
         data.push(ITEM_TAG);
-        // An item that is too long for an `i32` is too long for a request, which is refused.
+        // An item that is too long for an `i32` also exceeds the request size limit.
         data.extend(i32::try_from(item.len()).unwrap_or(i32::MAX).to_be_bytes());
         data.extend_from_slice(item);
     }

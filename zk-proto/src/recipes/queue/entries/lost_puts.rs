@@ -56,7 +56,7 @@ impl Store {
     /// Returns the request that another put has made since the last disconnect, or starts one.
     fn list_since_last_disconnect(&self) -> ListRequest {
         let session = self.client.session();
-        // No write is tracked here. Two trackers are equal if no connection was lost between them.
+        // The tracker serves only as a disconnect counter here.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<ListRequest>::values_at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)

@@ -11,7 +11,7 @@ use crate::{code::CreateMode, recipes::contention::Number};
 const KAZOO_DEFAULT_PRIORITY: i64 = 100;
 
 /// The length of a UUID with dashes.
-const GUID_LENGTH: usize = 36;
+const UUID_LENGTH: usize = 36;
 
 /// The length of a priority: a digit for its sign, and eight hexadecimal digits.
 const PRIORITY_LENGTH: usize = 9;
@@ -65,11 +65,11 @@ pub(crate) struct Entry<'a> {
 
 impl NameFormat {
     /// Returns the name of a new entry, to which the server appends the number.
-    pub(crate) fn prefix(self, label: Label<'_>, guid: &str) -> String {
+    pub(crate) fn prefix(self, label: Label<'_>, uuid: &str) -> String {
         let rank_or = |default| label.rank().unwrap_or(default);
         match self {
-            Self::Native => format!("e-{guid}-"),
-            Self::NativePriority => format!("e-{}-{guid}-", format_priority(rank_or(0))),
+            Self::Native => format!("e-{uuid}-"),
+            Self::NativePriority => format!("e-{}-{uuid}-", format_priority(rank_or(0))),
             Self::Simple => "qn-".to_string(),
             Self::Kazoo => format!("entry-{:03}-", rank_or(KAZOO_DEFAULT_PRIORITY).clamp(0, 999)),
             Self::Curator => "queue-".to_string(),
@@ -119,10 +119,10 @@ impl NameFormat {
     /// Parses a name. Returns `None` when it is not in this format.
     pub(crate) fn parse(self, name: &str) -> Option<Entry<'_>> {
         let (label, number) = match self {
-            Self::Native => (Label::Nothing, strip_guid(name.strip_prefix("e-")?)?),
+            Self::Native => (Label::Nothing, strip_uuid(name.strip_prefix("e-")?)?),
             Self::NativePriority => {
                 let (priority, rest) = name.strip_prefix("e-")?.split_once('-')?;
-                (Label::Rank(parse_priority(priority)?), strip_guid(rest)?)
+                (Label::Rank(parse_priority(priority)?), strip_uuid(rest)?)
             }
             Self::Simple => (Label::Nothing, name.strip_prefix("qn-")?),
             Self::Kazoo => {
@@ -152,8 +152,8 @@ impl NameFormat {
     /// Parses names and sorts them in the order in which the entries are taken. Leaves out names in
     /// other formats.
     ///
-    /// When the counter is exhausted (ZOOKEEPER-3249), entries with the same number have no
-    /// order.
+    /// Sequence numbers can repeat once the server's counter is exhausted (ZOOKEEPER-3249). The
+    /// order of such entries is arbitrary.
     pub(crate) fn parse_sorted<'a>(self, names: impl Iterator<Item = &'a str>) -> Vec<Entry<'a>> {
         let mut entries: Vec<_> = names.filter_map(|name| self.parse(name)).collect();
         let reference = entries.first().map(Entry::number);
@@ -163,7 +163,6 @@ impl NameFormat {
 }
 
 impl Entry<'_> {
-    /// Returns the sequence number that the server has appended.
     pub(crate) fn number(&self) -> Number {
         self.number
     }
@@ -214,10 +213,10 @@ fn parse_hex(text: &str) -> Option<i64> {
     if is_hex { i64::from_str_radix(text, 16).ok() } else { None }
 }
 
-fn strip_guid(text: &str) -> Option<&str> {
-    let (guid, rest) = text.split_at_checked(GUID_LENGTH)?;
-    let is_guid = guid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
-    if is_guid { rest.strip_prefix('-') } else { None }
+fn strip_uuid(text: &str) -> Option<&str> {
+    let (uuid, rest) = text.split_at_checked(UUID_LENGTH)?;
+    let is_uuid = uuid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
+    if is_uuid { rest.strip_prefix('-') } else { None }
 }
 
 #[cfg(test)]

@@ -14,8 +14,7 @@ pub(crate) fn pick_among_first<'a, 'b>(
 /// Returns all `entries`, starting at a random one of the first `head_candidates`. Consumers of
 /// one queue then mostly try different entries first.
 ///
-/// Only those are rotated. With the entries A to E and three candidates, the order is ABCDE, BCADE
-/// or CABDE.
+/// With the entries A to E and three candidates, the order is ABCDE, BCADE or CABDE.
 pub(crate) fn with_random_start<'a, 'b>(
     client: &Client,
     entries: &'a [Entry<'b>],

@@ -76,8 +76,8 @@ impl Receipt {
 
     /// Returns whether the transaction was applied, after its reply was lost.
     ///
-    /// If the receipt is missing but a late copy may still arrive, calls `resend`. If that fails,
-    /// `prepare_resend` tries to fix the cause.
+    /// If the receipt is missing but a late copy may still arrive, calls `resend`. After a failed
+    /// resend, `prepare_resend` tries to fix the cause, and decides whether to resend again.
     ///
     /// # Errors
     ///
@@ -102,12 +102,13 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // The transaction may still be in flight, and may turn into a late copy only after the
-        // removal. `RemoveNowAndIfRecreated` then removes the receipt again.
+        // A late copy that arrives after the removal creates the receipt anew.
+        // `RemoveNowAndIfRecreated` then removes it again.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // If a stall is already known, the receipt outlasts it, so that a late copy fails.
+                // If a server is known to have stalled, keep the receipt until the late copy can no
+                // longer arrive, so that the copy fails with `NodeExists`.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 let removal = RemoveNowAndIfRecreated::new(receipt, self.tracker);
                 self.tracker.remove_after_longest_stall(client, session, removal);

@@ -35,7 +35,7 @@ impl FrameBuilder {
         Self { lists: Default::default(), free_bytes: limit_bytes.saturating_sub(HEAD_BYTES + EMPTY_BODY_BYTES) }
     }
 
-    /// Returns `false` if the frame is full. The first path always fits.
+    /// Returns `false` if the frame is full. The first path is added even if it is too long.
     pub(super) fn try_add(&mut self, kind: WatchKind, path: &str) -> bool {
         let bytes = size_of::<i32>() + path.len();
         if bytes > self.free_bytes && has_paths(&self.lists) {

@@ -5,10 +5,10 @@
 //! events were delivered. If a node has changed after that, the server fires its one-shot watches
 //! at once, but not its persistent ones.
 //!
-//! A path is *shared* if it has a persistent or recursive watch and a watch of another kind. There
-//! the order matters, because a server before 3.9 keeps only the last one set. So the one-shot
-//! watch goes first, to learn of a missed change. The persistent watch then replaces it, and the
-//! session passes its events to both.
+//! A path is *shared* if it has a persistent or recursive watch and a watch of another kind. A
+//! server before 3.9 keeps only the last watch set on a path, so the order matters. The one-shot
+//! watch is set first, and fires if a change was missed. The persistent watch then replaces it on
+//! the server, and the session fires both watches from the persistent watch's events.
 //!
 //! * [`scan`] chooses the watches for each frame, and [`frame`] encodes it.
 //! * [`retry`] handles a frame that a busy server has throttled (refused), or not answered.
@@ -56,15 +56,15 @@ impl Replay {
 
     /// Queues throttled frames for a resend.
     ///
-    /// They reach the server after later frames. On a shared path, a late one-shot watch replaces
-    /// the persistent watch. A late persistent watch misses changes, and so do the one-shot watches
-    /// that rely on its events.
+    /// Resent frames arrive out of order, which causes two problems on a shared path:
+    ///
+    /// * A resent one-shot watch replaces the persistent watch.
+    /// * Until a persistent watch is resent, one-shot watches that rely on it miss changes.
     ///
     /// So the shared paths are replayed once more. That corrects the order, and fires the one-shot
     /// watches for missed changes.
     pub(in crate::session) fn add_throttled(&mut self, mut throttled: Throttled) {
-        let is_replay_out_of_order = throttled.has_replay_frame();
-        if is_replay_out_of_order {
+        if throttled.has_replay_frame() {
             self.shared_paths = Some(ReplayCursor::over_shared_paths());
         }
         self.to_resend.append(&mut throttled.frames);

@@ -9,9 +9,9 @@
 //!   for all changes since the disconnect, so the new watch can fire for a change that the read has
 //!   already shown.
 //!
-//! Persistent watches miss all changes until the resend. So they get another `Resync` event, as at
-//! the reconnect, before any reply can show a missed change. It tells the caller to reread its
-//! nodes. Those reads queue behind the resent frame, so no change falls between read and watch.
+//! Persistent watches miss all changes until the resend. So they get a `Resync` event before any
+//! reply can show a missed change. The event tells the caller to reread its nodes. Those reads
+//! queue behind the resent frame, so the watches are set again before the reads run.
 
 use alloc::{boxed::Box, collections::VecDeque};
 use core::time::Duration;
@@ -46,7 +46,7 @@ impl<T, W: Clone> Session<T, W> {
         // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
-        // Only the replay sets persistent watches. Tell them once per back-off.
+        // Emit `Resync` once per back-off. A request for a single one-shot watch needs none.
         if is_part_of_replay && !was_replay_already_throttled {
             self.start_resync_events();
         }
@@ -61,8 +61,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Each `setWatches` asks for the changes since some zxid. Returns the oldest such zxid among
-    /// those that have not succeeded on this connection, if there are any.
+    /// Returns the oldest `relativeZxid` of the `setWatches` requests that have yet to succeed on
+    /// this connection, if there are any.
     ///
     /// The next replay must start there. Suppose that a throttled frame asks for the changes since
     /// zxid 5, and another reply raises `last_zxid` to 9. Starting at 9 would miss changes 6 to 9.
@@ -89,8 +89,8 @@ impl<T> Ready<T> {
         match request {
             Internal::SetWatches { .. } => Some(self.replay_zxid),
             Internal::SetMissingWatch { since } => Some(since),
-            // The session also uses `setWatches` for child watches of its own (see
-            // `child_tracking`). Those end with the connection, and are not replayed.
+            // No other request sets a watch that must be replayed. The session's own child watches
+            // (`child_tracking`) end with the connection.
             _ => None,
         }
     }

@@ -77,7 +77,7 @@ impl<W: Clone> Registry<W> {
         while let Some((path, next_index)) = self.paths.next(cursor.path_index) {
             let index = next_index - 1;
             if index != cursor.path_index {
-                // The cursor's slot is free, so `kinds_done` does not apply to this path.
+                // There is no path at the cursor. Start this later path at its first kind.
                 cursor.move_to(index);
             }
             let kinds = self.prepare_path(path, cursor);
@@ -111,11 +111,10 @@ impl<W: Clone> Registry<W> {
 
         let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
         if cursor.round == Round::Second {
-            // A postponed child watch is still unset, even if the recursive watch is gone by now.
-            let is_unset = !self.paths.get(path).on_server.contains(List::Child);
-            // One that is on record may have been set before the recursive watch.
-            let may_be_replaced = has_recursive;
-            let needs_child_watch = kinds.contains(WatchKind::Child) && (is_unset || may_be_replaced);
+            // Send the child watch if the server lacks it, or if the first round's recursive watch
+            // may have replaced it there.
+            let is_on_server = self.paths.get(path).on_server.contains(List::Child);
+            let needs_child_watch = kinds.contains(WatchKind::Child) && (!is_on_server || has_recursive);
             return if needs_child_watch { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
         }
         if has_recursive && kinds.contains(WatchKind::Child) {
@@ -125,7 +124,8 @@ impl<W: Clone> Registry<W> {
         kinds
     }
 
-    /// Returns whether a persistent watch shares a path with a watch of another kind.
+    /// Returns whether the path belongs in several of the server's watch lists (data, child,
+    /// persistent, recursive), including one of the last two.
     fn is_shared(&self, path: PathKey) -> bool {
         let on_server = self.paths.get(path).on_server;
         let lists =
@@ -144,8 +144,8 @@ impl<W: Clone> Registry<W> {
             }
             needs_carrier |= watch.needs_carrier();
         }
-        // A queued read has no watch flag if it relies on a carrier. If the carrier was dropped,
-        // set a persistent watch in its place, or the read would get no event.
+        // A queued read that relies on a carrier was encoded without its watch flag. If the caller
+        // has dropped the carrier since, set a persistent watch anyway, or the read gets no event.
         let has_carrier = kinds.contains(WatchKind::Persistent) || kinds.contains(WatchKind::PersistentRecursive);
         if needs_carrier && !has_carrier && !self.persistent_unsupported {
             kinds.insert(WatchKind::Persistent);

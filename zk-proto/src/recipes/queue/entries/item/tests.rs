@@ -5,7 +5,8 @@ fn item(name_format: NameFormat, name: &str, raw: &'static [u8]) -> Item {
 }
 
 #[test]
-fn priority_and_id_come_from_the_name() {
+fn priority_and_key_come_from_the_name() {
+    // The sign digit 0, -2 in hex, and the sequence number.
     let priority = item(NameFormat::CuratorPriority, "queue-0FFFFFFFE0000000001", b"");
     assert_eq!((priority.priority(), priority.key()), (Some(-2), None));
     let id = item(NameFormat::Id, "queue-|me|0000000001", b"");
@@ -16,6 +17,7 @@ fn priority_and_id_come_from_the_name() {
 
 #[test]
 fn only_well_formed_items_of_curators_layouts_are_decoded() {
+    // A 4-byte version, then tag 1, a 4-byte length and the data of each item, then tag 2.
     let packed = b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02";
     assert_eq!(item(NameFormat::Curator, "queue-0000000001", packed).parts(), [&b"a"[..], b"b"]);
     assert_eq!(item(NameFormat::Curator, "queue-0000000001", b"plain").parts(), [&b"plain"[..]]);

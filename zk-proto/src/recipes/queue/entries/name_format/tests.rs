@@ -58,7 +58,7 @@ fn names_match_those_of_other_clients() {
     ];
     for Case { name_format, label, name } in cases {
         assert_eq!(name_format.prefix(label, UUID) + "0000000007", name);
-        let entry = name_format.parse(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
+        let entry = name_format.parse(name).unwrap_or_else(|| panic!("{name} does not parse as {name_format:?}"));
         assert_eq!((entry.label, Some(entry.number)), (label, Number::parse("0000000007")));
     }
 }
@@ -152,8 +152,7 @@ fn lower_priorities_and_earlier_times_come_first() {
 fn a_counter_past_its_end_sorts_after_earlier_numbers() {
     let names = ["qn--2147483648", "qn-2147483647", "qn-2147483646"];
     let order: Vec<_> = NameFormat::Simple.parse_sorted(names.into_iter()).iter().map(|entry| entry.name).collect();
-    // The server's counter is an `i32`. From `i32::MAX` on, a number no longer shows which node
-    // came first. So it and the wrapped, negative number compare as equal, and keep the input
-    // order.
+    // The server's counter is exhausted at `i32::MAX`, and then no longer shows which node came
+    // first. So `i32::MAX` and the negative number compare as equal, and keep their input order.
     assert_eq!(order, ["qn-2147483646", "qn--2147483648", "qn-2147483647"]);
 }
