@@ -93,8 +93,8 @@ impl Rotation {
         index
     }
 
-    /// Returns the server after the current one. With preferred servers, the order restarts when a
-    /// working connection is lost, unless that would dial the same server again.
+    /// Returns the server after the current one. But a client that has just lost its connection
+    /// goes back to the first preferred server, if there is one and it is not the current server.
     fn next_in_order(&self) -> usize {
         let was_connected = self.dials_since_connect == 0;
         let restarts = self.preferred_count > 0 && was_connected && self.current != Some(0);
@@ -136,24 +136,25 @@ impl Rotation {
 
     /// Advances to the next server to probe while the current one is read-only.
     ///
-    /// Skips the current server, unless it is the only one. In that case a host name is probed,
-    /// because it may resolve to further addresses, and an IP address gives `None`.
+    /// Skips the current server if the list has others. Otherwise probes its host name, which may
+    /// resolve to further servers, or returns `None` if the host is an IP address.
     pub(crate) fn next_writable_probe(&mut self) -> Option<Server> {
         let mut index = self.index_after(self.last_probed);
         if Some(index) == self.current {
             index = self.index_after(Some(index));
         }
-        if Some(index) == self.current && self.servers[index].server.host.parse::<IpAddr>().is_ok() {
+        let is_only_server = Some(index) == self.current;
+        if is_only_server && self.servers[index].server.host.parse::<IpAddr>().is_ok() {
             return None;
         }
         self.last_probed = Some(index);
         Some(self.servers[index].start_dial())
     }
 
-    /// Returns how many servers `next_writable_probe` takes turns with.
+    /// Returns how many servers `next_writable_probe` cycles through.
     pub(crate) fn writable_probe_targets(&self) -> usize {
         match self.servers.as_slice() {
-            // The client does not know which address it is connected to, so it asks all of them.
+            // The client does not know which address it is connected to, so it probes them all.
             [only] if only.address_count > 1 => usize::from(only.address_count),
             servers => servers.len() - 1,
         }

@@ -13,7 +13,7 @@ use crate::{
     rng::Rng,
 };
 
-/// The indices of a new list, by whether the old list had the server too.
+/// Indices into the new list: of the servers that the old list had too, and of the others.
 struct ListChange {
     kept: Vec<usize>,
     added: Vec<usize>,
@@ -33,6 +33,7 @@ impl Rotation {
         let old = core::mem::replace(self, new);
         let change = self.inherit_dial_history(&old);
 
+        // A client that has not chosen a server yet has none to leave.
         let Some(old_index) = old_index else { return false };
         self.stay_or_move(&old, old_index, change, rng)
     }
@@ -92,8 +93,8 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // Added servers restart the dial count. A client that is still dialling restarts at 1,
-        // because 0 means "connected".
+        // If servers were added, reset the dial count to 1. A count of 0 stays, because it means
+        // that the client is connected.
         self.dials_since_connect =
             if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
         ListChange { kept, added }

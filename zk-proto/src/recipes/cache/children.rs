@@ -90,7 +90,8 @@ impl ChildrenCache {
     ///
     /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn new(client: &Client, parent: &str) -> Result<Self, Error> {
-        Self::start(client, parent, true)
+        let keeps_data = true;
+        Self::start(client, parent, keeps_data)
     }
 
     /// Like [`new`](Self::new), but caches only the children's names and `Stat`s, and does not read
@@ -100,7 +101,8 @@ impl ChildrenCache {
     ///
     /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn without_data(client: &Client, parent: &str) -> Result<Self, Error> {
-        Self::start(client, parent, false)
+        let keeps_data = false;
+        Self::start(client, parent, keeps_data)
     }
 
     fn start(client: &Client, parent: &str, keeps_data: bool) -> Result<Self, Error> {

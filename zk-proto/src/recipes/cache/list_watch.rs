@@ -11,12 +11,14 @@ use crate::Instant;
 /// With more children than this, the cache switches to a recursive watch.
 pub(super) const LONG_LIST: usize = 100;
 
-/// The event count restarts after this time. Also the duration of a first fallback to one-shot
-/// watches.
+/// The event count restarts after this time.
 const PERIOD: Duration = Duration::from_secs(60);
 
+/// How long the cache first falls back to one-shot watches when there is too much noise.
+const MIN_FALLBACK: Duration = PERIOD;
+
 /// By how many events the noise may outnumber the children's events in one period. Each cached
-/// child adds one to this limit, because a switch of watches rereads it.
+/// child adds one to this limit, because switching watches costs one read per child.
 const MAX_EXCESS_NOISE: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.
@@ -57,10 +59,9 @@ impl NoiseMeter {
         if self.excess_noise <= MAX_EXCESS_NOISE + children {
             return None;
         }
-        // After a fallback of two minutes, for example, noise within the next two minutes is
-        // recurring.
+        // Noise is recurring if the recursive watch was in use for less time than the fallback.
         let is_recurring = now < self.fallback_end + self.fallback;
-        self.fallback = if is_recurring { (self.fallback * 2).min(MAX_FALLBACK) } else { PERIOD };
+        self.fallback = if is_recurring { (self.fallback * 2).min(MAX_FALLBACK) } else { MIN_FALLBACK };
         self.fallback_end = now + self.fallback;
         Some(self.fallback)
     }

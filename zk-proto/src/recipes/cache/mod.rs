@@ -76,9 +76,10 @@ const REQUEST_BYTES: usize = 128;
 ///
 /// The session also limits its requests in flight, but that limit adapts to the replies. Thousands
 /// of small parents would raise it, and the cache would then request all their large children at
-/// once. (`max_node_bytes` is set if the client batches reads.)
+/// once.
 fn default_window(client: &crate::client::Client) -> usize {
-    if client.max_node_bytes.is_some() { 4096 } else { 512 }
+    let batches_reads = client.max_node_bytes.is_some();
+    if batches_reads { 4096 } else { 512 }
 }
 
 /// Returns the data size up to which rereading a node is cheaper than comparing its `Stat` first.
@@ -86,5 +87,6 @@ fn default_window(client: &crate::client::Client) -> usize {
 /// The limit is higher with batched reads: `exists` cannot be batched, and a separate request costs
 /// a server more than many kilobytes in a batched reply.
 fn reread_limit(client: &crate::client::Client) -> usize {
-    if client.max_node_bytes.is_some() { 16 * 1024 } else { REQUEST_BYTES }
+    let batches_reads = client.max_node_bytes.is_some();
+    if batches_reads { 16 * 1024 } else { REQUEST_BYTES }
 }

@@ -80,14 +80,15 @@ impl Quarantine {
     }
 
     /// Converts a probe's answer into one for the read that it replaced.
+    /// If the probe has failed or found no node, its answer is passed on unchanged.
     pub(super) fn handle_probe(&mut self, path: &str, answer: Answer) -> ProbeOutcome {
         if let Answer::Absent = answer {
             self.0.remove(path);
         }
         let Answer::Node(node) = &answer else { return ProbeOutcome { answer, should_retry: false } };
         let Some(read) = self.0.get_mut(path) else {
-            // The oversized node was deleted meanwhile, and this is a new one. `Present` makes
-            // the cache read it.
+            // The suspension has ended because the oversized node was deleted, so the probe has
+            // found a new node. `Present` makes the cache read it.
             return ProbeOutcome { answer: Answer::Present, should_retry: true };
         };
         let size = if read.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };

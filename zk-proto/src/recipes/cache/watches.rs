@@ -82,8 +82,8 @@ impl Watches {
         self.ready.push((path, read_kind));
     }
 
-    /// Removes the data and child watches of a node. A `Presence` watch stays, because it has to
-    /// report when a missing root is created.
+    /// Removes the data and child watches of a node. An `exists` watch (`ReadKind::Presence`)
+    /// stays, because it has to report when the cache's missing root is created.
     pub(super) fn remove(&mut self, path: &Arc<str>) {
         for read_kind in [ReadKind::Node, ReadKind::Children] {
             self.watchers.remove(&(path.clone(), read_kind));

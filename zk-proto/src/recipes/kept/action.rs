@@ -39,7 +39,7 @@ pub(super) enum Action {
     Read,
     /// The node is this client's, and has outdated data.
     Write,
-    /// Replace the node by one of this session.
+    /// Delete the node, and create this client's node in its place.
     TakeOver,
     /// The node is another client's: wait until it is gone.
     Wait,

@@ -118,7 +118,8 @@ impl Kept {
             KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent: Sent::No })),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };
-        // Wait before returning a stored error, so that a caller's retry loop yields to the driver.
+        // After an earlier failure, first wait briefly for a new state. Otherwise a caller's retry
+        // loop would never yield, and could starve the client's driver.
         if let failed @ KeptState::Failed(_) = self.state() {
             delay_error(&self.client, self.changed(&failed)).await;
         }
@@ -165,7 +166,7 @@ impl Kept {
     /// After an error, the client keeps trying to delete an ephemeral node in the background, until
     /// its session ends. A persistent node stays if the server has refused the delete.
     pub async fn remove(self) -> Result<(), Error> {
-        // If the background task has already ended, it certainly sends no delete.
+        // For `Error::Ended`: a background task that has already ended cannot send the delete.
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
         let outcome = |status: &SharedStatus| match &status.removed {

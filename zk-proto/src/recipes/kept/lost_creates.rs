@@ -54,7 +54,7 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
-    /// Returns the tracker of the oldest lost create. Waiting for it also waits for later writes.
+    /// Returns the tracker of the oldest lost create. A tracker also covers all later writes.
     pub(super) fn oldest_tracker(&self) -> Option<LateWriteTracker> {
         self.lock().first().map(|create| create.tracker)
     }
@@ -111,8 +111,8 @@ impl StepContext {
     /// deletes its node if it appears.
     pub(super) fn sweep_late_creates(&self, naming: Naming) {
         let lost = match naming {
-            // Remember the creates for a second sweep, when the kept node is removed. This sweep
-            // skips `kept_path`, but a late create can get that path too: the numbers restart if
+            // This sweep spares `kept_path`, so keep the list for another sweep after that node is
+            // removed. A late create can get the same path, because sequence numbers restart if
             // the parent is recreated.
             Naming::Sequential { kept_path: Some(_) } => self.spec.lost_creates.lock().clone(),
             Naming::Sequential { kept_path: None } | Naming::Fixed => {
@@ -126,7 +126,7 @@ impl StepContext {
     }
 }
 
-/// A [`Registry`] entry under the path of each node that the client currently keeps.
+/// Marks a path in the client's [`Registry`] as that of a kept node, so that sweeps spare it.
 #[derive(Clone)]
 pub(super) struct KeptPath;
 

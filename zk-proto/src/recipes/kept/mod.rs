@@ -59,8 +59,8 @@ const TOUCH: &str = "touch";
 /// The client creates the node again whenever it finds it missing, and eventually writes the latest
 /// data that the caller has set. A reconnect within the same session causes one read and no write,
 /// so other clients do not see the node disappear. If a new session still finds the node of the old
-/// session, the client replaces that node in one transaction. So every child list of the parent
-/// contains the node.
+/// session, the client replaces that node in one transaction. So the node is never missing from
+/// its parent's child list during that replacement.
 ///
 /// How the client reacts to faults and other events:
 ///
@@ -94,8 +94,8 @@ const TOUCH: &str = "touch";
 /// * Two `KeptNode`s of one client with the same path both treat the node as their own.
 /// * After a lost reply, the client can confuse sequential nodes with the same name. Use
 ///   [`protected`](Self::protected) for these.
-/// * If you drop the handle of a sequential node before the client has learned its number, the
-///   client first finishes the create and then deletes the node, unless the node is protected.
+/// * If you drop the handle of an unprotected sequential node before the client has learned its
+///   number, the client first finishes the create, and then deletes the node.
 ///
 /// ZooKeeper has no delete that is conditional on a node's `czxid`. So there is a race between the
 /// client's check of a node and its delete. If another client replaces the node in that moment, by
@@ -120,8 +120,8 @@ struct KeptSpec {
     path: String,
     /// Set by `KeptNode::protected`.
     has_uuid_in_name: bool,
-    /// A name with a unique id, which depends on the session. It replaces the provisional last
-    /// segment of `path` when the first session begins.
+    /// Set if the node's name contains a unique id. That id depends on the session, so `path` ends
+    /// in a provisional name until the first session begins.
     pending_name: Option<ProvisionalName>,
     mode: KeptMode,
     acl: Option<Arc<[Acl]>>,
@@ -142,8 +142,8 @@ pub enum KeptMode {
     /// The server deletes the node when the session ends.
     #[default]
     Ephemeral,
-    /// The server deletes the node when the session ends, and gives it a number when it is first
-    /// created. It keeps that number.
+    /// As `Ephemeral`, but the server appends a sequence number to the name. The node keeps that
+    /// number when the client recreates it.
     EphemeralSequential,
     /// The node stays when the session ends, and when it is no longer kept.
     Persistent,

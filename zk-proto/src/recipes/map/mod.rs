@@ -195,8 +195,8 @@ impl<C: ValueCodec> SharedMap<C> {
     ///
     /// Fails if the client has ended, or if the first read of the root fails, for example with
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
-    /// [retry](crate::recipes#when-the-server-refuses). After the first read, a refusal makes the
-    /// view stale.
+    /// [retry](crate::recipes#when-the-server-refuses). If the server refuses a later read of
+    /// the root, the view becomes stale instead.
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
         // Waits until the closure returns `Some`: all entries were read, or reading the root has
@@ -212,9 +212,9 @@ impl<C: ValueCodec> SharedMap<C> {
         found.await
     }
 
-    /// Waits until the view differs from `known`, and returns it. Another write of the same value
-    /// counts, and so does a change of [`is_stale`](SharedMapView::is_stale). This method is cancel
-    /// safe.
+    /// Waits until the view differs from `known`, and returns it. Rewriting the same value counts
+    /// as a difference, and so does a change of [`is_stale`](SharedMapView::is_stale). This method
+    /// is cancel safe.
     ///
     /// # Errors
     ///

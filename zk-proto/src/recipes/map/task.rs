@@ -41,20 +41,20 @@ pub(super) async fn run<C: ValueCodec>(
     client: Background,
     cache: TreeCache,
     codec: Arc<C>,
-    published: Publisher<Published<C::Value>>,
+    publisher: Publisher<Published<C::Value>>,
 ) {
     let mut view = cache.snapshot();
     let mut previous_view: Option<Arc<CacheView>> = None;
     loop {
-        // Clone the view, so that the codec runs without holding the mutex of `published`.
-        let old_map = published.with(|published| published.observed.clone());
+        // Clone the map, so that the codec runs without holding the publisher's mutex.
+        let old_map = publisher.with(|published| published.observed.clone());
         // `None` means that any path may have changed.
         let changed_paths = previous_view.and_then(|previous| cache.changes(&previous, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
         let new_map = old_map.updated(cache.path(), &view, changed_paths.as_deref(), &*codec, on_rejected);
         let has_changed = !new_map.is_same_as(&old_map);
         // Returning true wakes the callers that wait for a new view.
-        published.update(|published| {
+        publisher.update(|published| {
             let is_new = has_changed || published.is_initialized != view.is_initialized();
             if is_new {
                 published.observed = new_map;
@@ -64,7 +64,7 @@ pub(super) async fn run<C: ValueCodec>(
         });
         first! {
             // The last clone of the map was dropped.
-            () = published.unsubscribed() => return,
+            () = publisher.unsubscribed() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => previous_view = Some(std::mem::replace(&mut view, newer)),
                 // The client has ended.

@@ -141,7 +141,7 @@ impl<T> MapEntry<T> {
         self.value.as_deref()
     }
 
-    /// Returns the value for shared ownership.
+    /// Returns the [`value`](Self::value) in an `Arc`.
     pub fn shared(&self) -> Option<Arc<T>> {
         self.value.clone()
     }

@@ -42,8 +42,9 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     let silence = Silence::new(facts, lost, until);
     let has_expired_early = is_expired && silence.total + silence.asleep < silence.min_time_to_expire();
     if has_expired_early {
-        // The session cannot have timed out. If its own server no longer knows it, it was ended
-        // there. Other servers may never have known it (`localSessionsEnabled`).
+        // The session cannot have timed out. If the server of the lost connection reports the
+        // expiry, the session was closed. If only other servers do, they may never have known the
+        // session (`localSessionsEnabled`).
         let was_ended = expiry_reports.include_own_server(lost);
         return Verdict::likely(if was_ended { LossCause::EndedByServer } else { LossCause::LocalSession });
     }
@@ -55,7 +56,7 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
 
 /// Which servers have answered a dial with "session expired". They are told apart by name and port.
 struct ExpiryReports {
-    /// Under the name that the lost connection used.
+    /// Whether one has the same name as the server of the lost connection.
     from_same_name: bool,
     from_other_name: bool,
 }
@@ -75,9 +76,10 @@ impl ExpiryReports {
 
     /// Returns whether the server of the lost connection is among them.
     ///
-    /// A name can stand for several servers. If the client leaves `zk-a` on purpose and dials
-    /// `zk-a` again, it may reach another one. But if `zk-b` reports the expiry first, the client
-    /// checks that at the exact address that it has left.
+    /// The same name is not always proof, because a name can resolve to several servers. After the
+    /// client has left `zk-a` on purpose, its next dial of `zk-a` may reach a different server.
+    /// There is no such doubt if `zk-b` has reported the expiry too: the client then double-checks
+    /// by dialling the exact address that it has left.
     fn include_own_server(&self, lost: &LostLink) -> bool {
         let may_be_other_address = lost.reason == DisconnectReason::Left && !self.from_other_name;
         self.from_same_name && !may_be_other_address
@@ -138,7 +140,7 @@ impl Silence {
         self.timeout / 4
     }
 
-    /// The servers measure the session timeout with their own clocks, which differ slightly.
+    /// Returns the session timeout less 10 %, because the servers' clocks differ from the client's.
     fn min_time_to_expire(&self) -> Duration {
         self.timeout * 9 / 10
     }

@@ -64,9 +64,9 @@ pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCaus
     if let Some(latest) = failures.max_by_key(|failure| failure.at) {
         return text_if_informative(latest.reason);
     }
-    let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
+    let disconnect_points_to_cause = matches!(cause, LossCause::ServerClosed { .. })
         || points_to(cause, obstacle::of_connection(&lost.server, &lost.reason).obstacle, &lost.server);
-    if is_disconnect_evidence { text_if_informative(&lost.reason) } else { None }
+    if disconnect_points_to_cause { text_if_informative(&lost.reason) } else { None }
 }
 
 fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
@@ -80,8 +80,8 @@ fn points_to(cause: &LossCause, obstacle: Obstacle, server: &Server) -> bool {
     }
 }
 
-/// Returns `None` for mere silence or the end of the stream, which add nothing to the cause.
-/// Drivers report the latter as "connection closed".
+/// Returns the text of `reason`, unless it only says that the server fell silent or closed the
+/// connection, which adds nothing to the report.
 fn text_if_informative(reason: &DisconnectReason) -> Option<Box<str>> {
     match reason {
         DisconnectReason::Hangup | DisconnectReason::Silence => None,

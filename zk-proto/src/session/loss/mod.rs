@@ -33,9 +33,9 @@ struct Fact {
 
 #[derive(Clone, Debug)]
 enum FactKind {
-    /// The driver ran later than the requested time by this duration.
+    /// The driver (the event loop) missed a deadline by this duration.
     DriverLate(Duration),
-    /// The wall clock advanced more than the driver's clock, by this duration.
+    /// The wall clock advanced more than the monotonic clock, by this duration.
     ClockJumped(Duration),
     /// An established connection was lost, after the server had been `silent` for so long.
     Disconnected { server: Server, reason: DisconnectReason, silent: Duration },
@@ -60,7 +60,7 @@ pub(super) enum ServerStatus {
     Serving,
     /// The server serves clients, but its last zxid is older than that of the session.
     Behind,
-    /// The server closed the probe without an answer. Even a server without a leader answers.
+    /// The probe was closed unanswered. This is not `NoLeader`: a leaderless server does answer.
     Closed,
 }
 

@@ -47,8 +47,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         if let (Some(sent), Owner::Caller { .. } | Owner::Detached { .. }) = (entry.sent, &entry.owner) {
             self.update_reply_stats(&entry, header.err, &body, sent);
-            let is_plain_read = bundle::fits_multi_read(entry.op);
-            if is_plain_read {
+            let is_get_data_or_children = bundle::fits_multi_read(entry.op);
+            if is_get_data_or_children {
                 self.check_result_size(&entry, header.err, &body);
             } else {
                 self.track_ephemerals(&entry, header, &body);
@@ -56,6 +56,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         match entry.owner {
             Owner::Session(internal) => return self.complete_internal(&entry, internal, header.err, body),
+            // The caller no longer waits.
             Owner::Detached { .. } => {}
             Owner::Caller { tag, root, mut extras, .. } => {
                 let result = match header.err {
@@ -83,10 +84,10 @@ impl<T, W: Clone> Session<T, W> {
 
     #[inline(always)]
     fn update_reply_stats(&mut self, entry: &Entry<T>, error: ErrorCode, body: &Bytes, sent: Instant) {
-        let is_waited_for = matches!(entry.owner, Owner::Caller { .. });
+        let has_caller = matches!(entry.owner, Owner::Caller { .. });
         let is_ok = error == ErrorCode::Ok;
         let took_nanos = self.now.nanos_since(sent);
-        self.stats.answered(entry.op, is_waited_for.then_some(is_ok), took_nanos);
+        self.stats.answered(entry.op, has_caller.then_some(is_ok), took_nanos);
         if !is_ok {
             self.stats.server_error(error);
         } else if entry.op == OpCode::Multi {
@@ -146,7 +147,7 @@ impl<T, W: Clone> Session<T, W> {
             // An `exists` of a *tracker*, which detects changes of one node's children.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
 
-            // The arms below would mistake a demand for SASL for a failure of their own request.
+            // This error concerns the session, not the request. It is handled after the match.
             _ if error == ErrorCode::SessionClosedRequireSaslAuth => {}
 
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {
@@ -154,7 +155,7 @@ impl<T, W: Clone> Session<T, W> {
                 // has set only the one-shot watches (`WatchManagerOptimized`).
                 self.drop_persistent_watches();
             }
-            // These three are `setWatches` requests. The last two set a single watch.
+            // `SetMissingWatch` and `SetTrackerWatch` are `setWatches` requests for one watch.
             Internal::SetWatches { .. } | Internal::SetMissingWatch { .. } => check_watches_set(error)?,
             Internal::SetTrackerWatch(tracker) => {
                 check_watches_set(error)?;

@@ -31,8 +31,8 @@ struct Queues {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Limit {
     request: RequestId,
-    /// The limit expires no earlier than `last_reply + after_reply`. This field is zero unless
-    /// `exclude_queue_time` was called.
+    /// The limit expires no earlier than this long after `Queues::last_reply`. It is zero, unless
+    /// `exclude_queue_time` has set it to the request's timeout.
     after_reply: Duration,
 }
 

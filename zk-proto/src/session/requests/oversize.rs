@@ -10,7 +10,7 @@ use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 
 const MIN_PART_BYTES: usize = 16 << 10;
 
-/// Parts grow with the frame, so that it can restart the timeout only about this many times.
+/// A frame above 4 MiB has larger parts, so that it restarts the timeout only about this often.
 const MAX_PARTS: usize = 256;
 
 /// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of
@@ -36,8 +36,8 @@ fn part_bytes(frame_bytes: usize) -> usize {
 
 /// A reply above `Limits::receive_frame_bytes`, which is discarded as it arrives.
 ///
-/// Servers do not limit their replies, so it violates no protocol rule. The session fails its
-/// request, and keeps the connection. Only replies may be that large.
+/// The protocol does not limit the size of a reply, so the session fails only the request, and
+/// keeps the connection. Any other frame of that size is a protocol violation.
 #[derive(Debug)]
 pub(in crate::session) struct Skipping {
     /// The size of the whole frame with its length field.

@@ -69,8 +69,8 @@ enum LossHistory {
     RetriedWrite { losses: u8 },
 }
 
-/// Decides which requests in flight may have caused a disconnect, and counts it against the reads
-/// among them. Recipes count for their writes.
+/// Decides which requests in flight may have caused a disconnect, and adds a loss to each read
+/// among them. The losses of a write are counted by its recipe.
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     unmark_unlikely_retries(in_flight);
@@ -139,7 +139,7 @@ impl<T> Entry<T> {
     fn loss_history(&self) -> LossHistory {
         match self.losses {
             0 => LossHistory::Clean,
-            // The session counts only for requests that it resends, so this count is a recipe's.
+            // The session counts losses only if `resend` is set, so a recipe has set this count.
             losses if !self.resend && self.is_write() => LossHistory::RetriedWrite { losses },
             losses => LossHistory::ResentRead { losses },
         }
@@ -198,7 +198,7 @@ impl<T> SendQueue<T> {
     /// connection, regardless of the requests. A reply to the `sync` rules that out, so the read
     /// can fail if the new connection is lost too.
     pub(in crate::session) fn needs_sync_before_resend(&self) -> bool {
-        // Prioritized requests are never resent, so they must not take the places of the oldest.
+        // Skip prioritized requests: they have jumped to the front, and are never resends.
         let oldest = self.iter().filter(|entry| !entry.is_prioritized);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
     }

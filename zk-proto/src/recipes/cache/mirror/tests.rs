@@ -20,7 +20,8 @@ use crate::{Zxid, code::ErrorCode, record::Stat};
 /// nodes here are empty, so any value works.
 const MAX_REREAD_BYTES: usize = 0;
 
-/// Returns an empty mirror of `/r` that has begun its first resync. No test reaches these limits.
+/// Returns an empty mirror of `/r` that has begun its first resync. Its `depth` and `max_in_flight`
+/// are high enough not to matter.
 fn mirror(watch_mode: WatchMode) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
@@ -150,7 +151,7 @@ fn resync_waiting_for_the_root() -> Mirror {
     // The tree is deleted, and `/r` alone is recreated.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
-    // Queue: `/r/a`, `/r/a/b`. `/r` is still in flight, and joins them only with this answer.
+    // The queue holds `/r/a` and `/r/a/b`. Ending the read in flight queues `/r` behind them.
     mirror.handle_answer(in_flight, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
@@ -164,10 +165,10 @@ fn resync_waiting_for_the_root() -> Mirror {
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = resync_waiting_for_the_root();
 
-    // The root is deleted once more. Queue: `/r`, now as a deletion, which needs no request.
+    // The root is deleted once more. The deletion replaces the queued read, and needs no request.
     mirror.queue_deletion("/r");
     let deletion = mirror.take_next_read().unwrap();
-    // It is recreated before the deletion is applied. So the mirror has to ask the server.
+    // The root is recreated before the mirror applies the deletion, so it must be read after all.
     mirror.queue_read("/r", ReadKind::Node);
     mirror.handle_answer(deletion, Answer::Absent);
     assert!(!mirror.is_complete());
@@ -196,7 +197,7 @@ fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     answer(&mut mirror, "/r", ReadKind::Children, list(&["c"], stat(1, 1, 1, 9)));
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 9)));
 
-    assert!(!mirror.is_complete(), "/r/c is missing");
+    assert!(!mirror.is_complete(), "the resync should still wait for /r/c");
 }
 
 #[test]
@@ -259,7 +260,7 @@ fn a_resync_lists_again_and_accepts_older_states() {
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
         answer(&mut mirror, "/r/a", ReadKind::Children, list(&["c"], stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/c", ReadKind::Node, node(stat(3, 3, 0, 3)));
-        // The new leaf `c` is listed to set its child watch. Above, `b` still had its watch.
+        // The new leaf `c` is listed to set its child watch. `b` was not, as it already had one.
         if watch_mode == WatchMode::PerNode {
             answer(&mut mirror, "/r/a/c", ReadKind::Children, list(&[], stat(3, 3, 0, 3)));
         }
@@ -276,8 +277,8 @@ fn a_lost_read_is_resent_and_keeps_the_mirror_incomplete() {
     answer(&mut mirror, "/r", ReadKind::Children, Answer::Lost);
     assert!(!mirror.is_complete());
     mirror.start_resync(MAX_REREAD_BYTES);
-    // The lost list is still first in the queue. It is sent during the new resync, so the read of
-    // `/r` after it causes no second list.
+    // The lost `Children` read is first in the queue. Its answer counts for the new resync, which
+    // therefore does not list `/r` again.
     answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Lost);
@@ -330,8 +331,9 @@ fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
 fn a_list_of_a_replaced_node_is_not_applied() {
     let mut mirror = loaded(WatchMode::PerNode);
     mirror.child_watch_fired("/r/a");
+    // The `czxid` is 12 instead of 2, so `/r/a` was recreated.
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&[], stat(12, 12, 0, 12)));
-    assert_eq!(visible(&mirror).len(), 3, "the list belongs to a new node, which has to be read first");
+    assert_eq!(visible(&mirror).len(), 3, "all nodes should stay until the new /r/a is read");
     answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 0, 12)));
     assert_eq!(visible(&mirror), [("/r", 1, 1), ("/r/a", 12, 12)]);
 }

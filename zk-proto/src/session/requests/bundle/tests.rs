@@ -1,3 +1,5 @@
+//! Tests the encoding of a *bundle*: several queued reads that are sent as one `multiRead`.
+
 use alloc::vec;
 
 use super::*;

@@ -14,8 +14,8 @@
 
 use super::*;
 
-/// A server that is known to support nothing optional, so no operation is still `unproven`. That
-/// includes recursive watches, for which an `OpSet` has a 13th bit.
+/// A server that is known to support none of the 12 operations, and no recursive watches (the 13th
+/// bit of an `OpSet`). `unproven` would hold the operations whose support is still unknown.
 const OLD: Capabilities = Capabilities { unsupported: OpSet::ALL_WITH_RECURSIVE, unproven: OpSet::EMPTY };
 
 #[test]

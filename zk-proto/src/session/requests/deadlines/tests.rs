@@ -32,10 +32,10 @@ fn limits_of_finished_requests_do_not_pile_up_behind_an_unfinished_one() {
         deadlines.prune_finished(is_finished);
         let kept = deadlines.0.as_ref().unwrap().running.len();
         // The tolerated stale limits and the unfinished one, doubled as a margin.
-        assert!(kept <= 2 * (MAX_IGNORED_STALE + 1), "{kept} are kept");
+        assert!(kept <= 2 * (MAX_IGNORED_STALE + 1), "the heap holds {kept} limits");
     }
     // Each request costs about two checks: one of the heap's top, and one when a compaction removes
-    // its limit. This bound is doubled too.
+    // its limit. That makes 20,000, doubled as a margin.
     assert!(checks.get() <= 40_000, "{} checks for 10,000 requests", checks.get());
     assert_eq!(deadlines.next(), Some(Instant::ORIGIN + SHORT));
 }
@@ -55,5 +55,5 @@ fn limits_of_finished_requests_do_not_pile_up_behind_many_unfinished_ones() {
 
     let kept = deadlines.0.unwrap().running.len();
     // The 500 unfinished limits stay, and stale ones fill at most half of the heap.
-    assert!((500..=1_000).contains(&kept), "{kept} are kept");
+    assert!((500..=1_000).contains(&kept), "the heap holds {kept} limits");
 }

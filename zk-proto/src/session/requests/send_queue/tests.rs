@@ -121,7 +121,7 @@ fn one_transmit_is_bounded_in_bytes_and_in_requests() {
 }
 
 #[test]
-fn many_holes_are_closed() {
+fn the_queue_compacts_itself_when_most_entries_are_holes() {
     let mut send_queue = SendQueue::new();
     for number in 0..1000 {
         push(&mut send_queue, number, 'x', &Payload::from(&[3; 10][..]));
@@ -152,5 +152,5 @@ fn withdrawing_all_requests_moves_no_more_entries_than_there_are() {
 
     // Each compaction at least halves the queue, so the total is below 500 + 250 + 125 + ... Zero
     // would mean that the queue never compacted.
-    assert!((1..=1000).contains(&moved), "{moved} entries");
+    assert!((1..=1000).contains(&moved), "compaction moved {moved} entries");
 }
