@@ -336,11 +336,11 @@ codes! {
 /// What an operation does on the server.
 #[derive(Clone, Copy)]
 enum Effect {
-    /// It may change nodes, which the leader always takes part in.
+    /// It may change nodes, so it goes through the leader.
     Write,
     /// It changes nothing, except that it may set a watch.
     Read,
-    /// It concerns the session or its watches, or is never a client's request by itself.
+    /// It manages the session or its watches, or is not a standalone request.
     Other,
 }
 

@@ -72,7 +72,7 @@ mod tests {
     use crate::{ConnectString, acl::Perms, admin::Word, path, wire::Decoder};
 
     fn check<T>(result: Result<T, impl core::error::Error>) {
-        let Err(error) = result else { panic!("it should have failed") };
+        let Err(error) = result else { panic!("expected an error") };
         let message = error.to_string();
         assert_eq!(format!("{error:?}"), message);
         assert_eq!(format!("{error:#?}"), message);

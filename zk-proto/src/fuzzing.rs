@@ -1,7 +1,7 @@
 //! Creates requests and whole conversations from a fuzzer's input, with `arbitrary`.
 //!
-//! For fuzz targets of servers, proxies and programs. Every [record](crate::record) has `Arbitrary`
-//! too, and so has any record [by its name](crate::record::RecordType::arbitrary).
+//! For fuzz targets of servers, proxies and programs. Every [record](crate::record) implements
+//! `Arbitrary` too, and can also be generated [by name](crate::record::RecordType::arbitrary).
 //!
 //! ```
 //! use arbitrary::{Arbitrary, Unstructured};
@@ -45,8 +45,8 @@ use crate::{
 /// A request of any operation that [`request`](crate::request) has, with paths, data, ACLs and TTLs
 /// from the input. Some are invalid: [`validate`](Request::validate) refuses them.
 ///
-/// It can be submitted to a [`Session`](crate::Session) like any other request. Its reply is the
-/// record's bytes.
+/// It can be submitted to a [`Session`](crate::Session) like any other request. Its reply is left
+/// undecoded.
 #[derive(Clone, Debug, Arbitrary)]
 pub struct AnyRequest(Kind);
 

@@ -173,8 +173,8 @@ mod recipes {
             self.set_if_missing(key, value).await
         }
 
-        // Caches call this method `synced`. Without it here, rustc would suggest `seed`, which
-        // writes.
+        // Caches have `synced`, so users try it here too. Without this alias, rustc would suggest
+        // `seed`, which writes.
         #[deprecated(note = "use `ready`")]
         #[doc(hidden)]
         pub async fn synced(&self) -> Result<SharedMapView<C::Value>, Error> {
@@ -195,8 +195,8 @@ mod recipes {
             self.set_if_missing(value).await
         }
 
-        // Caches call this method `synced`. Without it here, rustc would suggest `seed`, which
-        // writes.
+        // Caches have `synced`, so users try it here too. Without this alias, rustc would suggest
+        // `seed`, which writes.
         #[deprecated(note = "use `ready`")]
         #[doc(hidden)]
         pub async fn synced(&self) -> Result<SharedView<C::Value>, Error> {

@@ -87,8 +87,8 @@ impl Rng {
 /// 2^64 divided by the golden ratio: the step of splitmix64.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Advances `state` and returns the next number of splitmix64. The function is one to one, and each
-/// bit of the state touches about half of the output. The simulator and the tests draw from it too.
+/// Advances `state` and returns the next number of splitmix64. Distinct states give distinct
+/// outputs. Public for the simulator and the tests.
 #[inline]
 pub const fn split_mix(state: &mut u64) -> u64 {
     *state = state.wrapping_add(GOLDEN);

@@ -10,8 +10,8 @@ use core::{
 /// A point in time: nanoseconds since an origin that the driver chose.
 ///
 /// The core never reads a clock. A driver takes any monotonic clock, or none at all in a
-/// simulation, and passes the time along. Arithmetic saturates; the range is 584 years. A client
-/// converts the times of its driver to those of the standard library: `Client::to_clock`.
+/// simulation, and passes the time along. Arithmetic saturates; the range is 584 years.
+/// `Client::to_clock` converts to the standard library's time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 // The nanoseconds plus one, so that an `Option<Instant>` takes no more memory.
 pub struct Instant(NonZeroU64);

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn every_word_has_four_letters_and_is_found_by_them() {
+fn every_word_has_four_letters_and_round_trips() {
     for &word in Word::ALL {
         assert_eq!(word.request().len(), 4, "{word}");
         assert_eq!(word.as_str().parse(), Ok(word));

@@ -34,7 +34,7 @@ fn bytes_left_after(body: &mut Decoder, record: Option<&str>) -> usize {
 }
 
 #[test]
-fn both_halves_of_a_conversation_consist_of_the_records_of_its_operations() {
+fn client_and_server_bytes_decode_and_cover_every_operation() {
     let mut seen = BTreeSet::new();
     for conversation in conversations() {
         let [mut client, mut server] = [conversation.client_bytes(), conversation.server_bytes()];

@@ -9,7 +9,7 @@ use super::*;
 use crate::rng::Rng;
 
 #[test]
-fn the_place_of_a_server_is_its_name_and_port() {
+fn same_place_compares_only_host_and_port() {
     let server = Server::new("zk1", 2181);
 
     assert!(server.same_place(&Server { attempt: 7, ..server.clone() }));

@@ -14,7 +14,7 @@ fn histogram(durations: impl IntoIterator<Item = Duration>) -> Histogram {
 }
 
 #[test]
-fn bounds_rise_and_belong_to_their_bucket() {
+fn bucket_bounds_are_ascending_and_inclusive() {
     assert!(Histogram::BOUNDS.is_sorted_by(|a, b| a < b));
     for (index, bound) in Histogram::BOUNDS.into_iter().enumerate() {
         let within = histogram([bound]);
@@ -35,7 +35,7 @@ fn an_empty_histogram_has_no_percentiles() {
 }
 
 #[test]
-fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
+fn a_percentile_is_a_bucket_bound_capped_at_the_longest_sample() {
     // 98 samples of 1 ms, one in the bucket up to 25 ms, and one beyond the last bound.
     let hundred = histogram((0..98).map(|_| MS).chain([20 * MS, 60_000 * MS]));
     assert_eq!(hundred.percentile(98), Some(MS));
@@ -46,7 +46,7 @@ fn percentiles_are_the_bounds_of_their_buckets_and_never_beyond_the_longest() {
     // This bucket's bound is 5 ms, which exceeds the longest sample.
     assert_eq!(histogram([3 * MS]).percentile(50), Some(3 * MS));
     assert_eq!(hundred.count(), 100);
-    assert_eq!(hundred.sum(), 60_118 * MS);
+    assert_eq!(hundred.sum(), (98 + 20 + 60_000) * MS);
     assert_eq!(hundred.longest(), 60_000 * MS);
 }
 
@@ -63,7 +63,7 @@ fn a_compact_histogram_counts_like_a_full_size_one() {
 }
 
 #[test]
-fn cumulative_counts_end_with_all() {
+fn cumulative_counts_end_with_the_total() {
     let counts: Vec<_> = histogram([MS, 2 * MS, 60_000 * MS]).cumulative().collect();
     // Each entry is a bucket's bound, and the number of samples up to that bound.
     assert_eq!(counts.len(), 17);

@@ -76,7 +76,7 @@ fn a_bound_near_the_limit_is_unbiased_too() {
 }
 
 #[test]
-fn units_lie_in_the_half_open_interval() {
+fn unit_returns_floats_from_zero_to_below_one() {
     let mut rng = Rng::new([3; 32]);
     let units: Vec<f64> = (0..10_000).map(|_| rng.unit()).collect();
 

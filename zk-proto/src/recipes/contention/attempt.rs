@@ -29,7 +29,7 @@ pub(super) enum JoinOutcome {
     Removed,
 }
 
-/// `own` is the handle of the caller's node. `forget` skips the delete that dropping it would send.
+/// Discards the guard of a deleted node. A plain drop would send another delete.
 fn already_deleted(own: OwnNode) -> JoinOutcome {
     own.forget();
     JoinOutcome::Removed
@@ -86,7 +86,7 @@ impl ContenderQueue {
         when_busy: WhenBusy,
     ) -> Result<JoinOutcome, Error> {
         let session = own.session();
-        // The watches that a fast handover has set together with `names`.
+        // Fast handover only: watches on the holder and on `own`, set when `names` was listed.
         let mut handover_watches = None;
         // Once the server's sequence counter is exhausted, nodes are *tied*: they get the same
         // number. `position` then reads their `czxid`s, and the oldest is ahead.
@@ -99,9 +99,9 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // `own` is the oldest of its tie. But a tied node has just been deleted. Its
-                // owner may have replaced it with one of a lower number, which is ahead of the tie.
-                Position::ListOutdated => {
+                // `own` is the oldest tied node, but another has just been deleted. If a writer has
+                // downgraded to a read lock, its new node is ahead of `own`, so list again.
+                Position::FirstUnlessDowngraded => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
                     tie_break = TieBreak::AssumeOwnIsOldest;
@@ -118,7 +118,7 @@ impl ContenderQueue {
                 WaitOutcome::First(watch) => return Ok(JoinOutcome::First(Acquired { own, watch: Some(watch) })),
                 // The deleted node may have been a waiter and not the holder.
                 WaitOutcome::ListAgain => None,
-                // Fast handover: `own` is probably next, so set its watches along with the list.
+                // Fast handover: the second node ahead is gone, so `own` is probably next.
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
             };
             let (listed, new_watches) =
@@ -129,8 +129,9 @@ impl ContenderQueue {
         }
     }
 
-    /// The wait of step 3. `handover_watches` are of use only if a single node is ahead. Otherwise
-    /// they are dropped first, so that they do not stay on the server during the wait.
+    /// Waits for a node ahead (step 3). `handover_watches` are of use only if a single node is
+    /// ahead. Otherwise they are dropped first, so that they do not stay on the server during the
+    /// wait.
     async fn wait_for_node_ahead<'a>(
         &self,
         own: &OwnNode,
@@ -150,7 +151,7 @@ impl ContenderQueue {
             // Once the second node ahead is deleted, `predecessor` probably holds the lock.
             Some(Ahead::Several { predecessor, before_predecessor }) => {
                 drop(handover_watches);
-                self.wait_for_second(own, predecessor, before_predecessor).await
+                self.wait_for_second_ahead(own, predecessor, before_predecessor).await
             }
         }
     }

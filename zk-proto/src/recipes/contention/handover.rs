@@ -31,8 +31,8 @@
 //! * The client is not closing, and the session cannot have expired yet. The server deletes the
 //!   nodes of an ended session in any order, and the predecessor may belong to the same session.
 //! * The server has not refused the read.
-//! * The read is [recent](TRUSTED_ROUND_TRIPS). This limits the time in which another client can
-//!   make the node unreadable and then delete it, in which case the server withholds the event.
+//! * The read is [recent](TRUSTED_ROUND_TRIPS). The server sends no event if another client revokes
+//!   C's read permission and then deletes the node. A recent read leaves little time for that.
 //!
 //! # The remaining risk
 //!
@@ -68,7 +68,7 @@ use crate::{
 };
 
 /// How long the waiter trusts the read of its own node, in multiples of that read's round-trip
-/// time. If the predecessor holds the lock for over 20 round trips, one more adds less than 5 %.
+/// time. After waiting for 20 round trips, one more to reread the node adds at most 5 %.
 const TRUSTED_ROUND_TRIPS: u32 = 20;
 
 /// The longest time for which a read is trusted. The measured round trip can be very long on a slow
@@ -168,9 +168,9 @@ impl ContenderQueue {
         Watches { predecessor: predecessor.to_string(), on_predecessor, on_own }
     }
 
-    /// Waits until `second`, the second node ahead, is deleted. If the server refuses to show that
-    /// node, waits for a change of `predecessor` instead.
-    pub(super) async fn wait_for_second<'a>(
+    /// Waits until `second`, the second node ahead, is deleted. If the server refuses the read of
+    /// that node, waits for a change of `predecessor` instead.
+    pub(super) async fn wait_for_second_ahead<'a>(
         &self,
         own: &OwnNode,
         predecessor: &'a str,
@@ -201,8 +201,8 @@ impl ContenderQueue {
             Some(_) | None => self.watch_as_next(own, predecessor).await,
         };
         self.wait_until_gone(own.session(), predecessor, on_predecessor).await?;
-        // List again if the node has changed or the client has reconnected. The servers may have
-        // been restored from a backup in between, which can put other nodes ahead.
+        // List again if the waiter's own node has changed. Do so after a reconnect too, because a
+        // restored backup can put other nodes ahead.
         let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(WaitOutcome::ListAgain) };
         if earlier.is_recent(&self.client) {
             return Ok(WaitOutcome::First(Box::new(earlier)));

@@ -39,8 +39,8 @@ impl Number {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
         let is_long_negative = text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
-        let is_padded = text.len() == 10 || is_long_negative;
-        let is_number = is_padded && digits.bytes().all(|byte| byte.is_ascii_digit());
+        let has_valid_width = text.len() == 10 || is_long_negative;
+        let is_number = has_valid_width && digits.bytes().all(|byte| byte.is_ascii_digit());
         if is_number { text.parse().ok().map(Self::new) } else { None }
     }
 
@@ -51,8 +51,8 @@ impl Number {
 
     /// Returns the number for the node that replaces this one when a write lock is downgraded.
     ///
-    /// The client picks that number itself, normally the same one. But at `i32::MAX`, the waiters
-    /// have it too, and the newer node would be ordered behind them. So it gets a lower number.
+    /// The replacement must stay ahead of the waiters, so it normally keeps the number. At
+    /// `i32::MAX` it would tie with them and come last as the newest, so it gets `i32::MAX - 1`.
     pub(crate) fn after_downgrade(self) -> Self {
         if self.comparison_value() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
     }

@@ -21,8 +21,8 @@ use crate::{
 /// The token is the zxid of the transaction that created the holder's node. So tokens keep
 /// increasing even if the lock's path is deleted and created again.
 ///
-/// Concurrent [readers](crate::recipes::RwLock::read) have different tokens. Reject a reader only
-/// if its token is lower than the token of a write.
+/// Concurrent [readers](crate::recipes::RwLock::read) have different tokens. Reject a read only if
+/// the resource has seen a write with a higher token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub u64);
 
@@ -70,8 +70,8 @@ impl ContenderQueue {
         let mut participants = Vec::with_capacity(paths.len());
         for (path, read) in paths.into_iter().zip(reads) {
             let read = match read.await {
-                // There were more reads than the client allows in flight, or than the server
-                // accepts at once. Retry this read without `send`, so that it waits for room.
+                // The client's send queue was full, or the server is overloaded. Unlike `send`,
+                // awaiting the call waits for room in the queue.
                 Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => {
                     self.client.get_data(&path).resend().retry_throttled().await
                 }

@@ -19,18 +19,17 @@ pub(super) enum Position<'a> {
     Missing,
     First,
     After(&'a str),
-    /// The node seems to be first, but a tied node was deleted after the list was read. Its owner
-    /// may have downgraded, that is, replaced its write node with a read node. A downgrade picks
-    /// the new node's number itself, one below the tie. The caller must list again to see it.
-    ListOutdated,
+    /// No listed node is ahead, but a tied node has been deleted since the list was read. Its owner
+    /// may have *downgraded* a write lock to a read lock. That replaces its node with one of a
+    /// lower number, which would be ahead. The caller must list again to find out.
+    FirstUnlessDowngraded,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TieBreak {
     ReadCzxids,
-    /// For the list that is read after [`Position::ListOutdated`]. The previous check found no
-    /// older tied node, and any node created since is younger. Checking again could return
-    /// `ListOutdated` again, each time that a tied waiter leaves.
+    /// Skips the reads, because the previous call has returned `FirstUnlessDowngraded` and so found
+    /// no older tied node. Otherwise, each tied waiter that leaves could force another list.
     AssumeOwnIsOldest,
 }
 
@@ -69,7 +68,7 @@ impl ContenderQueue {
             return Ok(Position::After(predecessor));
         }
         let was_tied_node_deleted = czxids.len() < tied.len();
-        Ok(if was_tied_node_deleted { Position::ListOutdated } else { Position::First })
+        Ok(if was_tied_node_deleted { Position::FirstUnlessDowngraded } else { Position::First })
     }
 
     /// Returns the contender's own node, and all nodes of a kind that it may have to wait for.
@@ -78,7 +77,8 @@ impl ContenderQueue {
         own: &OwnNode,
         names: &'a Children,
     ) -> impl Iterator<Item = Contender<'a>> + Clone {
-        let matters = move |other: &Contender<'_>| other.name == own.name() || (self.naming.is_blocking)(other.name);
-        names.iter().filter_map(self.naming.parse).filter(matters)
+        let is_relevant =
+            move |other: &Contender<'_>| other.name == own.name() || (self.naming.is_blocking)(other.name);
+        names.iter().filter_map(self.naming.parse).filter(is_relevant)
     }
 }

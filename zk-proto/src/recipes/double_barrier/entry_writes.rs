@@ -64,7 +64,7 @@ impl DoubleBarrier {
     /// Enters a barrier that is already open, provided that `member` is still inside.
     ///
     /// Marks the node `own` as inside by setting its data. Also raises the version of the barrier's
-    /// node, so that a member that has not seen the mark fails to close the barrier.
+    /// node, so that a concurrent attempt to close the barrier fails.
     pub(super) async fn enter_late(&self, own: &OwnNode, member: &str) -> Result<(), Error> {
         let multi =
             self.client.multi().check(member, None).check(&self.ready_path, None).set_data(&self.path, b"", None);

@@ -4,7 +4,8 @@
 //! `czxid` of `ready`. The last member to leave closes the barrier by deleting `ready`.
 //!
 //! As in ZooKeeper's recipe, the member with the lowest name leaves last. With members `a`, `b` and
-//! `c`, the last two delete their nodes and watch that of `a`, which then closes the barrier.
+//! `c`, both `b` and `c` delete their nodes and wait for `a`. Once they are gone, `a` closes the
+//! barrier.
 
 use super::{
     DoubleBarrier, is_conflict,
@@ -58,8 +59,8 @@ impl DoubleBarrierGuard {
         self.session
     }
 
-    /// Leaves, and waits until all members inside have left. When the session is over, the member
-    /// has left already, and only waits.
+    /// Leaves, and waits until all members inside have left. If the member's session has ended, its
+    /// node is already gone, so the call only waits.
     ///
     /// If the create of the member's node was lost with a connection, a stalled server may still
     /// apply that request. The member then stays inside for up to
@@ -123,8 +124,8 @@ impl DoubleBarrierGuard {
         if ready.is_some_and(|stat| stat.czxid == self.round) {
             return Ok(Round::InProgress(leave_step(&self.name, names.iter())));
         }
-        // This round's `ready` is gone. Members may still be inside, because kazoo deletes that
-        // node when it begins to leave.
+        // This round's `ready` is gone. Members may still be inside, because a member that uses the
+        // Python client kazoo deletes `ready` as soon as it begins to leave.
         let inside = self.members_from_before_opening(names).await?;
         if inside.iter().all(|name| *name == self.name) {
             return Ok(Round::Over);
@@ -151,7 +152,8 @@ impl DoubleBarrierGuard {
         Ok(())
     }
 
-    /// Returns the members that are older than this round. Later ones may be waiting for the next.
+    /// Omits members that arrived after the opening, because they may be waiting for the next
+    /// round.
     async fn members_from_before_opening<'a>(&self, names: &'a Children) -> Result<Vec<&'a str>, Error> {
         let mut inside = Vec::new();
         for name in members(names.iter()) {
@@ -193,7 +195,7 @@ impl DoubleBarrierGuard {
             // Dropping `own` would send another delete.
             Some(own) if is_own_node_gone => own.forget(),
             // Keep the node for another attempt.
-            unchanged => self.own = unchanged,
+            own => self.own = own,
         }
         result.map(|_| ())
     }

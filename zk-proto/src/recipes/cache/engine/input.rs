@@ -46,8 +46,8 @@ pub(super) enum Input {
     /// The recursive watch can be tried again. The engine had given it up for a while, because it
     /// reported too many irrelevant events ([`FallbackReason::IrrelevantEvents`]).
     RetryRecursiveWatch,
-    /// While the engine reads new nodes, the mirror still shows the deleted ones that they may
-    /// replace. [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT) has passed, so it must remove them now.
+    /// The mirror has delayed removing deleted nodes for too long. It delays removals while new
+    /// nodes are being read, so that a node does not vanish before its replacement appears.
     RemovalTimeout,
     /// The periodic `exists` that looks for missed events has completed.
     NodeChecked(CheckResult),

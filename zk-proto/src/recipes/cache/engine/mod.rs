@@ -22,7 +22,7 @@
 //! # Resyncs and staleness
 //!
 //! A *resync* checks every node against the server. After a disconnect, for example, the cache
-//! reports itself as stale until a resync has finished. The engine calls two methods for that:
+//! reports itself as stale until a resync has finished. There are two levels of staleness:
 //!
 //! * [`CacheState::mark_view_stale`] tells callers that their view may be out of date, until the
 //!   mirror has the replies that it needs. This is enough after a throttled read.
@@ -141,15 +141,15 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Whether reads that set a watch are resent after a disconnect, so that the session can count
-    /// how often each is lost. See [`reads`].
+    /// Whether the session resends lost reads even if they set a watch. Only then can it detect a
+    /// [read](reads) that keeps causing disconnects.
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
     /// Whether the client is connected, as far as the engine knows. It sends reads only then.
     is_connected: bool,
-    /// The number of the latest connection. It tells a read that was lost on this connection from
-    /// one that was lost on an earlier connection.
+    /// The number of the latest connection. Each read records it, so that a read lost on an old
+    /// connection does not clear `is_connected`.
     connection_number: u32,
     /// The delays for `retry_timer`.
     backoff: Backoff,
@@ -173,8 +173,7 @@ struct Engine {
     poll_count: u32,
     /// Set while one-shot watches are used as a fallback for the recursive watch.
     fallback_reason: Option<FallbackReason>,
-    /// Counts the irrelevant events of the recursive watch: see
-    /// [`FallbackReason::IrrelevantEvents`].
+    /// Counts the events of the recursive watch for nodes too deep to be cached.
     noise: NoiseMeter,
 }
 
@@ -284,8 +283,8 @@ impl Engine {
         self.shared.change(|state| state.mirror.start_resync(max_reread_bytes));
     }
 
-    /// The timer does not run while the client is disconnected. New nodes cannot be read then, so
-    /// a forced removal would leave the view with neither node for the whole outage.
+    /// Starts a timer for each new batch of delayed removals. Stops it while disconnected: the
+    /// replacements cannot be read then, so the view keeps the deleted nodes.
     fn update_removal_timer(&mut self) {
         let delayed_batch = self.shared.with(|state| state.mirror.delayed_removal_batch());
         let timed_batch = self.removal_timer.as_ref().map(|timer| timer.batch_id);

@@ -69,7 +69,8 @@ impl Engine {
     }
 
     fn send_read(&mut self, pending: PendingRead, mode: ReadMode, wants_data: bool) {
-        // `Deleted` means that an event has already given the answer, so no request is sent.
+        // If an event has reported the node as deleted, `Read::send` completes without a request,
+        // so no probe is needed.
         let is_probe = mode != ReadMode::Deleted && self.quarantine.is_suspended(&self.client, &pending);
         let future = if is_probe {
             Read::Stat(self.client.exists(&pending.path).send())
@@ -103,7 +104,7 @@ impl Engine {
     }
 
     /// Called when the mirror has caught up, so that no lost read is left.
-    pub(super) fn stop_counting_lost_reads(&mut self) {
+    pub(super) fn stop_resending_watched_reads(&mut self) {
         self.resend_watched_reads = false;
     }
 

@@ -45,8 +45,8 @@ enum Progress {
     Complete,
     /// Replies are still missing, the root is unreadable, or the client is disconnected.
     Incomplete,
-    /// The server had refused to return the root, and no longer does. It may have withheld events
-    /// meanwhile, so the view stays stale until a new resync is complete.
+    /// The server has stopped refusing reads of the root. It may have withheld events meanwhile, so
+    /// the view stays stale until a new resync is complete.
     RootReadableAgain,
 }
 
@@ -55,7 +55,7 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            self.stop_counting_lost_reads();
+            self.stop_resending_watched_reads();
         }
         self.schedule_retries(&summary);
         self.adjust_watch(&summary);
@@ -74,10 +74,10 @@ impl Engine {
 
     fn handle_no_auth(&mut self, path: &str) {
         if *path == *self.root {
-            // If this read was an early retry, the `synced` call that triggered it now fails.
+            // Wakes any `synced` call that waits for this retry, so that it returns the error.
             self.retry_trigger.report_failed_read();
         }
-        // Listen for the next trigger.
+        // Wait for the next request for an early retry.
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
             let retry_trigger = self.retry_trigger.clone();
@@ -145,12 +145,12 @@ impl Engine {
             return false;
         }
         match self.fallback_reason {
-            // Not a fallback: a `ChildrenCache` starts with one-shot watches. But with them, it
-            // would reread a long child list for every new or deleted child.
+            // A `ChildrenCache` starts with one-shot watches. They are too costly for a long child
+            // list, which it would have to reread for every new or deleted child.
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            // No reply can show that one of these reasons has ended.
+            // Replies have no bearing on these reasons.
             Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }

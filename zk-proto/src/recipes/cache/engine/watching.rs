@@ -82,8 +82,8 @@ impl Engine {
     }
 
     /// Switches to a new recursive watch. This replaces one-shot watches, or a recursive watch that
-    /// has ended. The cache keeps its status, and a resync starts once the watch is set. If the
-    /// server does not support the watch, the engine falls back again.
+    /// has ended. The cache is not marked as stale, but a resync starts once the watch is set. If
+    /// the server does not support the watch, the engine falls back again.
     pub(super) fn start_new_recursive_watch(&mut self) {
         self.fallback_reason = None;
         self.watch = Watch::Recursive { watcher: None, add_watch_reply: None };
@@ -119,8 +119,8 @@ impl Engine {
         }
     }
 
-    /// For a `ChildrenCache`, discards and counts the events from below the children. If there are
-    /// too many, returns for how long to use one-shot watches instead.
+    /// For a `ChildrenCache`, discards and counts the events of grandchildren and deeper nodes. If
+    /// there are too many, returns for how long to use one-shot watches instead.
     fn discard_irrelevant_events(&mut self, events: &mut Vec<WatchedEvent>) -> Option<Duration> {
         if !self.is_children_cache() {
             return None;

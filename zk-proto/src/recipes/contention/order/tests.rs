@@ -137,7 +137,7 @@ fn the_maximum_and_numbers_just_past_the_wrap_are_tied() {
 /// number. At `i32::MAX` it would be tied with the waiters, and lose as the newest node. So it gets
 /// `i32::MAX - 1`. `i32::MIN` is just past the wrap, and counts as `i32::MAX`.
 #[test]
-fn a_successor_comes_before_all_waiters_of_the_node_it_replaces() {
+fn a_downgraded_lock_stays_ahead_of_its_waiters() {
     for (number, successor) in
         [(7, 7), (i32::MAX - 1, i32::MAX - 1), (i32::MAX, i32::MAX - 1), (i32::MIN, i32::MAX - 1)]
     {

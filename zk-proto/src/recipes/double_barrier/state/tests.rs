@@ -2,7 +2,8 @@ use super::*;
 
 #[test]
 fn a_member_decides_by_the_ready_node_first_and_by_the_number_of_members_second() {
-    // Member `b` was created at zxid 10, and the barrier needs two members.
+    // Member `b` was created at zxid 10, and the barrier needs two members. `ready` is the `czxid`
+    // of the ready node. It is read after the child list `names`, so the two can disagree.
     let state_of_b =
         |names: &[&str], ready: Option<i64>| entry_state("b", Zxid(10), names.iter().copied(), ready.map(Zxid), 2);
     assert_eq!(state_of_b(&["a", "c", READY], Some(12)), EntryState::OwnNodeGone);

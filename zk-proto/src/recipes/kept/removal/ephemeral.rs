@@ -21,10 +21,10 @@ pub(super) struct NodeToRemove {
     /// Whether `context.path` is the full path, or only a prefix because the reply to a sequential
     /// create was lost.
     known_path: KnownPath,
-    /// The client's last zxid when the removal began.
+    /// The client's last zxid when the removal began. Serves as an upper bound for the `czxid`.
     last_zxid: Zxid,
-    /// A delete can land late too, and would then remove the next node at this path. So
-    /// `delete_if_owned` waits for this tracker before it resends a delete.
+    /// Knows how long to wait before resending a lost delete. A stalled server could otherwise
+    /// apply the first delete to a later node at this path.
     tracker: LateWriteTracker,
 }
 
@@ -55,6 +55,7 @@ impl Removable for NodeToRemove {
         if let Some((path, _)) = self.context.find_sequential().await? {
             self.context.delete(&path, Version::Any).await?;
         }
+        // No node is kept any more, so the sweep spares none.
         self.context.sweep_late_creates(Naming::Sequential { kept_path: None });
         Ok(())
     }

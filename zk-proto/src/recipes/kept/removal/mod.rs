@@ -61,8 +61,8 @@ impl StepContext {
 
     /// Deletes the node if it has the expected owner. Does not retry after a connection error.
     ///
-    /// If the node exists, this first waits for late writes, and spares a node that replaces it
-    /// during the wait. If there is no node, it returns without waiting.
+    /// Before deleting, it waits for any late writes. If another node replaces this one during that
+    /// wait, it deletes nothing.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // The `sync` makes this read show all earlier writes, except late ones.
@@ -73,7 +73,7 @@ impl StepContext {
         loop {
             let Some(stat) = tracker.find_after_late_writes(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.spec.mode {
-                // The client renews the TTL by writing to this child, which would block the delete.
+                // The client renews the TTL through the child `TOUCH`, which must be deleted first.
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }
             match self.delete(&self.path, expected_version(&stat)).await {

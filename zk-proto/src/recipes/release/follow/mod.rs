@@ -31,11 +31,8 @@ use crate::{
 /// subscriber is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
-    /// Watches the pointer. Its `NodeView`s are snapshots, whose `revision` changes with each
-    /// write, and is `None` without a node.
-    ///
-    /// Its `retry_trigger` works in both directions: callers of `FollowedRelease::ready` ask this
-    /// task for a retry, and the task tells them when the read has failed.
+    /// Watches the pointer. A `NodeView` is a snapshot of it, with a `revision` that changes with
+    /// each write. It is *stale* if it may be outdated, as during a disconnect.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
@@ -46,13 +43,13 @@ pub(super) struct Follower<C: ReleaseCodec> {
 enum ReadOutcome {
     Release(Arc<str>, Settings),
     /// The pointer is invalid, or a node is too large to read. The task sets no retry timer.
-    Unreadable(CodecError),
+    Unusable(CodecError),
     /// Nodes of the release are missing or wrong. The task retries, because a tool that copies the
     /// tree may still be writing them.
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
-    /// The read has failed, but the release is no longer the current one.
+    /// The release is incomplete, but the pointer has changed since.
     PointerChanged,
     /// The pointer is missing or unchanged.
     Skipped,
@@ -65,7 +62,7 @@ struct Backoffs {
 
 impl Backoffs {
     // A damaged release is read again in full, so it gets the longer back-off.
-    const FIRST: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
+    const INITIAL: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
 
     /// Retries need a timer, because no watch reports that a release has become readable.
     fn retry_timer(&mut self, client: &Background, outcome: &ReadOutcome) -> Option<Sleep> {
@@ -73,7 +70,7 @@ impl Backoffs {
             ReadOutcome::Refused(_) => Some(self.refused.wait(client)),
             ReadOutcome::Damaged(_) => Some(self.damaged.wait(client)),
             _ => {
-                *self = Self::FIRST;
+                *self = Self::INITIAL;
                 None
             }
         }
@@ -90,16 +87,17 @@ impl<C: ReleaseCodec> Follower<C> {
 
     async fn watch_pointer(&self) -> Result<(), Error> {
         let mut pointer = self.cache.current();
-        let mut backoffs = Backoffs::FIRST;
+        let mut backoffs = Backoffs::INITIAL;
         loop {
             let (outcome, latest_pointer) = match self.pointer_to_read(&pointer) {
                 Some(data) => self.read_while_watching(&pointer, data).await?,
                 None => (ReadOutcome::Skipped, pointer.clone()),
             };
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
-            // The outcome belongs to `pointer`, but `latest_pointer` tells whether it is stale.
+            // The view gets the revision of `pointer`, and the staleness of `latest_pointer`.
             self.publish(&pointer, &latest_pointer, outcome);
             if retry_timer.is_some() {
+                // Wakes the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
             // If the pointer has changed during the read, handle that at once. Waiting would miss
@@ -153,11 +151,11 @@ impl<C: ReleaseCodec> Follower<C> {
     async fn read(&self, pointer: &NodeView, data: &[u8]) -> Result<ReadOutcome, Error> {
         let name = match layout::parse_pointer(data) {
             Ok(name) => name,
-            Err(why) => return Ok(ReadOutcome::Unreadable(why)),
+            Err(why) => return Ok(ReadOutcome::Unusable(why)),
         };
         match retry_in_any_session(&self.client, || self.read_once(pointer, name)).await {
             Err(Error::Server(code)) => Ok(ReadOutcome::Refused(code)),
-            Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Unreadable(CodecError::new(error))),
+            Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Unusable(CodecError::new(error))),
             outcome => outcome,
         }
     }
@@ -168,7 +166,7 @@ impl<C: ReleaseCodec> Follower<C> {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
-        // The pointer may have changed since, and the release may have been deleted.
+        // Old releases get deleted, so this one counts as damaged only if it is still current.
         match self.client.exists(&self.paths.current).resend().await {
             Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer.revision() => Ok(ReadOutcome::Damaged(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::PointerChanged),

@@ -22,7 +22,7 @@ enum ViewChange<T> {
     Show(NamedRelease<T>),
     /// Keep the last release, and report why the current one is unusable.
     Reject(CodecError),
-    /// As `Reject`, but the client may not read the release, so `ready` must fail.
+    /// As `Reject`, after `NoAuth`. Also makes `FollowedRelease::ready` fail.
     Forbidden(CodecError),
     /// There is no pointer, so show no release.
     Clear,
@@ -39,7 +39,7 @@ impl<T> ViewChange<T> {
             Self::Show(_) | Self::Reject(_) | Self::Clear => true,
             Self::Forbidden(_) | Self::Keep | Self::PointerChanged => false,
         };
-        // A pointer that has not been read yet also results in `Clear`, which must not count.
+        // Before its first read, the pointer looks missing. That `Clear` is not a result.
         is_result && pointer.is_initialized()
     }
 
@@ -70,17 +70,18 @@ impl<C: ReleaseCodec> Follower<C> {
         let change = self.decode(pointer, outcome);
         let is_forbidden = matches!(change, ViewChange::Forbidden(_));
         let is_rejected = matches!(change, ViewChange::Reject(_) | ViewChange::Forbidden(_));
-        // The task may read a rejected release many times. Report it once for each `revision`,
-        // which identifies a write of the pointer, and is `None` if there is no pointer.
+        // Retries can reject the same release many times. Report it only once per write of the
+        // pointer (`revision`).
         if is_rejected && self.publisher.view().revision != pointer.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
         // `observed` is the subscribers' view. The closure returns true to wake them.
         self.publisher.update(|published| {
-            // A client that may not read the current release cannot keep its view up to date.
+            // A client without permission to read the current release cannot keep its view up to
+            // date.
             published.observed.is_stale = latest_pointer.is_stale || is_forbidden;
             if matches!(change, ViewChange::PointerChanged) {
-                // The task reads the new release next, but `is_stale` may have changed.
+                // Publish only the staleness. The task reads the new release next.
                 return true;
             }
             published.is_initialized |= change.initializes_view(pointer);
@@ -109,7 +110,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
             },
-            ReadOutcome::Unreadable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
+            ReadOutcome::Unusable(why) | ReadOutcome::Damaged(why) => ViewChange::Reject(why),
             ReadOutcome::Refused(code @ ErrorCode::NoAuth) => ViewChange::Forbidden(CodecError::new(code)),
             ReadOutcome::Refused(code) => ViewChange::Reject(CodecError::new(code)),
             ReadOutcome::PointerChanged => ViewChange::PointerChanged,

@@ -37,7 +37,7 @@ impl OwnNode {
         };
         let result = write_or_find(&self.client, write, find).await;
         match &result {
-            Ok(_) if self.has_every_copy_arrived(attempts) => self.late_create = None,
+            Ok(_) if self.was_created_by_only_attempt(attempts) => self.late_create = None,
             Ok(_) => self.forget_late_create_unless_stalled(),
             Err(WriteError::Failed(error)) => {
                 let has_ended_with_session = ErrorClass::of(error) == ErrorClass::SessionOver;
@@ -52,8 +52,8 @@ impl OwnNode {
         result.map_err(Error::from)
     }
 
-    /// Returns whether the node's existence proves that none of the `attempts` is still on its way.
-    fn has_every_copy_arrived(&self, attempts: usize) -> bool {
+    /// Returns whether a single create was sent, and made this node. No copy can arrive late then.
+    fn was_created_by_only_attempt(&self, attempts: usize) -> bool {
         // With a common prefix such as `lock-`, `find` may have returned another caller's node.
         let has_common_prefix = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         attempts == 1 && !has_common_prefix
@@ -69,8 +69,8 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far, and must attach it to its request. The
-    /// session needs it to recognize a resend, and to report whether that has caused a disconnect.
+    /// `send` gets the number of such disconnects so far, and must attach it to its request,
+    /// because the session blames a disconnect only on a request that was lost before.
     ///
     /// # Errors
     ///

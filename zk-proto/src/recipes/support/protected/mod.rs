@@ -76,16 +76,16 @@ pub(crate) async fn create(client: &Client, session: SessionId, spec: &NodeSpec<
     create_followed_by(client, session, spec, &|| ()).await
 }
 
-/// As [`create`], and calls `after_parent_retry` when it has queued the create again because the
-/// parent was missing. A lock pipelines a child list behind its create. Without the parent, both
-/// fail, and the callback lets the lock pipeline its list again.
+/// As [`create`], for a caller that pipelines another request behind the create. If the parent is
+/// missing, both requests fail. This function then creates the parent, resends the create, and
+/// calls `on_resend` so that the caller can resend its request too.
 ///
 /// With a common prefix, a background task runs the create, and the callback is not used.
 pub(crate) async fn create_followed_by(
     client: &Client,
     session: SessionId,
     spec: &NodeSpec<'_>,
-    after_parent_retry: &(dyn Fn() + Sync),
+    on_resend: &(dyn Fn() + Sync),
 ) -> Result<OwnNode, Error> {
     let path = child(spec.parent, spec.prefix);
     // The guard comes first, so that a cancelled call leaves no node. It gets its path later.
@@ -93,7 +93,7 @@ pub(crate) async fn create_followed_by(
     let container = UnusedContainer::new(client, spec.parent, spec.is_nested);
     let creator = Creator { client, session, spec, path: &path, container };
     if spec.is_unique {
-        creator.create_unique(&mut guard, after_parent_retry).await?;
+        creator.create_unique(&mut guard, on_resend).await?;
     } else {
         creator.create_with_common_prefix(&mut guard).await?;
     }
@@ -110,22 +110,22 @@ struct Creator<'a> {
     spec: &'a NodeSpec<'a>,
     /// The requested path: `<parent>/<prefix>`.
     path: &'a str,
-    /// Records whether the parent was missing. If so, and the create fails, it cleans up the new
-    /// parent: servers delete only containers that have had a child.
+    /// Cleans up a newly created parent if the create fails, because servers delete only containers
+    /// that have had a child.
     container: UnusedContainer<'a>,
 }
 
 impl Creator<'_> {
-    async fn create_unique(&self, guard: &mut OwnNode, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(), Error> {
+    async fn create_unique(&self, guard: &mut OwnNode, on_resend: &(dyn Fn() + Sync)) -> Result<(), Error> {
         let Self { client, session, spec, .. } = *self;
         let send = || async {
-            let created = with_parents(|| self.create_parent(), || self.send_unique(after_parent_retry)).await?;
+            let created = with_parents(|| self.create_parent(), || self.send_unique(on_resend)).await?;
             // `Some`: no search is needed.
             Ok(Some(created))
         };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // `tracker` is needed only after a success. After an error, dropping `guard` cleans up.
+        // Detects server stalls from here on. After an error, dropping `guard` cleans up instead.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.
@@ -136,16 +136,16 @@ impl Creator<'_> {
         Ok(())
     }
 
-    async fn send_unique(&self, after_parent_retry: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
+    async fn send_unique(&self, on_resend: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
         let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
-        let pipeline_behind_retry = async {
-            let is_parent_retry = self.container.was_missing();
-            if is_parent_retry {
-                after_parent_retry();
+        let notify_caller = async {
+            let is_resend = self.container.was_missing();
+            if is_resend {
+                on_resend();
             }
         };
         // `join` polls the create first, so that is queued before the callback runs.
-        let (created, ()) = join(create.in_session(self.session).into_future(), pipeline_behind_retry).await;
+        let (created, ()) = join(create.in_session(self.session).into_future(), notify_caller).await;
         created
     }
 
@@ -199,12 +199,11 @@ impl OwnNode {
 
 /// Sends one create of a node with a common prefix, and reserves the node when the reply arrives.
 ///
-/// Until the node is reserved, another caller's search can take it or delete it. This caller may
-/// not be polled for a long time, so a background task awaits the reply and reserves the node. That
-/// task has a head start: replies arrive in order, and a search must first list the node and then
-/// read it.
+/// Until the node is reserved, another caller's search can take it or delete it. So a background
+/// task awaits the reply, in case this future is not polled promptly. That task normally wins the
+/// race, because a search needs two later replies: a child list and a read.
 ///
-/// Returns `None` if another caller's search wins that race, or the client has ended.
+/// Returns `None` if another caller's search reserves the node first, or the client has ended.
 async fn create_and_reserve(
     client: &Client,
     session: SessionId,

@@ -58,7 +58,8 @@ pub(crate) struct OwnNode {
 
 impl OwnNode {
     pub(crate) fn before_create(client: &Client, session: SessionId, path: String, to_delete: NodeToDelete) -> Self {
-        // A worker *claims* a queue item with a node that has a unique *token* as its data.
+        // `ByToken` is a work queue's *claim* node, identified by a unique token in its data. Tell
+        // the search for orphans where to look for such nodes.
         if matches!(to_delete, NodeToDelete::ByToken { .. }) {
             orphans::record_claim_parent(client, session, &path);
         }
@@ -83,7 +84,8 @@ impl OwnNode {
     /// the token, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
-        // If another task of the client has found the node and reserved it, keep the token.
+        // Only one task of the client can reserve a `czxid`. If another has done so, keep
+        // identifying the node by its token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }
@@ -114,7 +116,7 @@ impl OwnNode {
     /// Deletes the node in the background once a typical server stall is over (12 s by default).
     /// Until then, the node makes a late create fail with `NodeExists`.
     pub(crate) fn delete_after_stall(mut self) {
-        // Without a late create, dropping `self` starts the delete at once.
+        // If no late create is possible, dropping `self` starts the delete at once.
         let Some(tracker) = self.late_create_tracker() else { return };
         let session = self.session;
         let Some(node) = self.take_for_removal() else { return };
@@ -126,8 +128,8 @@ impl OwnNode {
 
     /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
     ///
-    /// The caller has created this node to block a lost transaction, which `tracker` tracks. That
-    /// transaction creates the same node, so it fails with `NodeExists` if it arrives late.
+    /// Use it if a lost transaction, tracked by `tracker`, would create this same node. While the
+    /// node exists, a late copy of that transaction fails with `NodeExists`.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
@@ -185,8 +187,7 @@ impl OwnNode {
         path::name(&self.path)
     }
 
-    /// Returns the zxid that created the node, or the first of the nodes that it has
-    /// replaced. It is greater than that of every node created earlier, at any path.
+    /// Returns the node's `czxid`. After a downgrade, returns that of the original node.
     pub(crate) fn created(&self) -> Zxid {
         self.created
     }

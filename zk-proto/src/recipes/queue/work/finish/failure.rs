@@ -40,8 +40,8 @@ impl ClaimedItem<'_> {
 
     /// Finds out why the entry's version has changed.
     ///
-    /// In a queue that limits deliveries, each claim increments that version. So either another
-    /// worker has claimed the item since, or the item is gone and a new entry has its name.
+    /// The transaction checks that version only in queues where each claim increments it. So either
+    /// another worker has claimed the item since, or the item is gone and a new entry has its name.
     ///
     /// # Errors
     ///
@@ -53,8 +53,8 @@ impl ClaimedItem<'_> {
             // The item is `Gone` if the claim is still held. Otherwise the claim is lost.
             Ok(false) => self.explain_missing_item().await,
             Err(error) if is_refusal(&error) => Err(error),
-            // The read retries in any session, so this normally means that the client has ended,
-            // and its ephemeral claim with it.
+            // `entry_exists` retries across sessions, so another error normally means that the
+            // client has ended, and its ephemeral claim with it.
             Err(_) => Ok(Settled::ClaimLost),
         }
     }

@@ -59,12 +59,12 @@ impl ClaimedItem<'_> {
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // Without a sign of a stalled server, `tracker` confirms the failure at once. Otherwise it
-        // asks `all_copies_fail`. If the item still exists, no copy was applied so far. If the
-        // claim is lost too, a future copy will fail its check of the claim.
+        // The failure is final if no server has stalled. After a stall, it is final only if the
+        // item still exists (no copy was applied) and the claim is lost (no future copy can be).
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
-        let all_copies_fail = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        let is_failure_final = tracker.confirm_not_applied(&self.store.client, all_copies_fail).await;
+        let is_late_copy_ruled_out =
+            || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
+        let is_failure_final = tracker.confirm_not_applied(&self.store.client, is_late_copy_ruled_out).await;
         if is_failure_final { result } else { Ok(Settled::Unknown) }
     }
 }

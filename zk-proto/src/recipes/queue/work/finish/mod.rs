@@ -101,8 +101,8 @@ enum ClaimState {
 impl ClaimedItem<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
     pub(super) fn finish<'a>(&'a self, disposition: Disposition<'a>) -> BoxFuture<'a, Result<Settled, Error>> {
-        // `confirm` gets the result of `send`, even an error. The tracker tells it whether a
-        // stalled server may still deliver a lost transaction.
+        // Runs `send`, then `confirm` on its result. `confirm` turns a failure into `Unknown` if a
+        // stalled server may have delivered a lost transaction, or may still do so.
         let send = move || self.send_with_retries(disposition);
         let confirm = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
         Box::pin(with_late_write_tracker(&self.store.client, send, confirm))

@@ -59,11 +59,11 @@ impl ClaimedItem<'_> {
         if store.acl.is_some() {
             return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
         }
-        // The queue has no ACL of its own. Keep the old entry's ACL. `acl_to_copy` returns `None`
-        // if that protects nothing, or if the client has a default ACL.
+        // The queue has no ACL of its own, so copy the old entry's. The result is `None` if all
+        // clients may change that ACL, or if this client's default ACL takes precedence.
         let acl = acl_to_copy(&store.client, claim.session(), item.path(), &prefix).await?;
         if acl.as_deref().is_some_and(|acl| acl.iter().any(has_masked_digest)) {
-            // The server has masked a digest, so the ACL cannot be copied.
+            // The server hides digests from clients without `ADMIN`, so the ACL cannot be copied.
             return Err(Error::Server(ErrorCode::NoAuth));
         }
         Ok(Some(NewEntry { prefix, acl }))
@@ -109,8 +109,7 @@ impl ClaimedItem<'_> {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
 
-    /// A move renames the entry. `offer_history` detects that the worker keeps getting the same
-    /// item. It knows items by name, so it needs the new one.
+    /// Reports a moved entry's new name to `offer_history`, which detects repeated items by name.
     fn remember_move(&self, results: &[OpResult]) {
         if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
             self.offer_history.rename_entry(self.item.path(), new_path);
@@ -121,7 +120,8 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced_multi` checks that the claim exists, or always fails if the claim counts as lost.
+        // `fenced` begins with a check that the claim exists. If the client already considers the
+        // claim lost, it begins with a check that always fails.
         let fenced = claim.fenced_multi();
         // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
         let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
