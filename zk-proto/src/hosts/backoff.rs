@@ -54,7 +54,7 @@ impl Backoff {
             (0, 0) => Duration::ZERO,
             // A round has just ended.
             (rounds, 0) => {
-                let longest = self.pause(rounds);
+                let longest = self.max_pause(rounds);
                 between(longest / 2, longest, rng)
             }
             (_, _) => between(Duration::ZERO, self.initial.min(self.max), rng),
@@ -62,7 +62,7 @@ impl Backoff {
     }
 
     /// Returns the longest pause after `rounds` failed rounds. `rounds` must be at least 1.
-    fn pause(&self, rounds: u32) -> Duration {
+    fn max_pause(&self, rounds: u32) -> Duration {
         let factor = 1_u32.checked_shl(rounds - 1).unwrap_or(u32::MAX);
         self.initial.saturating_mul(factor).min(self.max)
     }

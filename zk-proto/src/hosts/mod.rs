@@ -1,11 +1,11 @@
 //! The servers of an ensemble, and the order in which to dial them.
 //!
-//! A server is a name and a port, not an address. The name is resolved anew for each dial, because
-//! addresses change while names stay. Every server of an ensemble can serve every client, so the
-//! choice of the server only has to spread the load evenly: at first, after a failure, and after
-//! the list has changed. `connect_string` parses lists of servers, `rotation` chooses the next
-//! server, `migration` decides whether to move when the list changes, and `backoff` computes the
-//! delays.
+//! A server is identified by name and port, because its addresses can change. Every server of an
+//! ensemble can serve every client, so the choice of the server only has to spread the load evenly:
+//! at first, after a failure, and after the list has changed.
+//!
+//! `connect_string` parses server lists, `rotation` chooses the next server, `migration` decides
+//! whether to move when the list changes, and `backoff` computes the delays.
 
 use alloc::{string::ToString, sync::Arc, vec::Vec};
 use core::{
@@ -43,8 +43,8 @@ pub struct Server {
     /// A random number of the client, which spreads clients over the addresses of a name. Ignored
     /// by equality.
     spread: u32,
-    /// Whether this dial is for a new session. It must then not use cached addresses: they may now
-    /// belong to another ensemble, which would grant the session. Ignored by equality.
+    /// Whether this dial is for a new session. Such a dial must resolve the name again, because a
+    /// cached address could create the session on another ensemble. Ignored by equality.
     pub(crate) starts_session: bool,
 }
 
@@ -230,7 +230,7 @@ impl fmt::Display for Servers {
     }
 }
 
-/// The servers that a client prefers, as a function of the server.
+/// A predicate that selects the servers that a client prefers.
 #[derive(Clone)]
 pub struct Preference(Arc<dyn Fn(&Server) -> bool + Send + Sync>);
 

@@ -28,7 +28,7 @@ impl Tree {
         (version == VERSION && self.has_all_nodes()).then(|| crc_sum(self.hashed_nodes()))
     }
 
-    /// Returns whether the tree has the digest of a log or snapshot of the same transaction.
+    /// Returns whether the tree has the digest that a server recorded at the same zxid.
     ///
     /// Servers hash paths in Java's default charset, which the files do not name. Before Java 18,
     /// it depends on the locale, and is ASCII without one. This tries UTF-8, ASCII and ISO 8859-1,
@@ -61,7 +61,7 @@ impl Tree {
     }
 }
 
-/// Encodes a path in the charset of the characters up to `last`. Java writes `?` for all others.
+/// Encodes each character as one byte. As in Java, a character above `last` becomes `?`.
 fn encode_single_byte(path: &str, last: u8) -> Vec<u8> {
     path.chars().map(|character| u8::try_from(character).ok().filter(|byte| *byte <= last).unwrap_or(b'?')).collect()
 }

@@ -40,9 +40,9 @@ enum State {
 pub enum LogItem {
     /// A transaction.
     Record(LogRecord),
-    /// A record that cannot be decoded. The records after it can. A record with the error
-    /// [`EndMark`](StorageErrorKind::EndMark) is the last one: a crash has left it incomplete, and
-    /// servers ignore it.
+    /// A record that cannot be decoded. Decoding continues with the next record, unless the error
+    /// is [`EndMark`](StorageErrorKind::EndMark). That error ends the log: a crash has left the
+    /// last record incomplete, and servers ignore it.
     Damaged(StorageError),
 }
 
@@ -110,7 +110,7 @@ impl LogDecoder {
             if checksum == 0 {
                 return Ok(None);
             }
-            // Writing stopped before the length, which still consists of preallocated zeros.
+            // The server wrote a checksum, but stopped before it wrote the length.
             input.advance(PREFIX_BYTES);
             self.offset += PREFIX_BYTES as u64;
             return damaged(StorageErrorKind::EndMark);

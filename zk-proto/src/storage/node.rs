@@ -40,8 +40,8 @@ pub enum Owner {
 impl Owner {
     /// Decodes the number that servers store: a session id, or a special value.
     ///
-    /// A time to live has a marker byte, two zero bytes, and 40 bits of milliseconds. In a session
-    /// id, those two bytes are part of a timestamp.
+    /// A time to live has a marker byte, two zero bytes, and 40 bits of milliseconds. The zeros
+    /// distinguish it from a session id, which has part of a timestamp in those two bytes.
     pub fn from_stored(owner: i64) -> Self {
         const CONTAINER: i64 = i64::MIN;
         const TTL_BITS: i64 = (1 << 40) - 1;
@@ -65,7 +65,7 @@ impl Owner {
 }
 
 impl Node {
-    /// Returns why servers delete the node by themselves, if they do.
+    /// Returns the owner, which decides when servers delete the node automatically.
     pub fn owner(&self) -> Owner {
         Owner::from_stored(self.stat.ephemeral_owner)
     }

@@ -176,6 +176,7 @@ impl SnapshotDecoder {
         if !matches!(self.state, State::Trailer) || rest.len() < SEAL_BYTES {
             return Err(self.error(StorageErrorKind::Truncated { inside }));
         }
+        // `decode` has consumed the tree, so no bytes are left before its seal.
         let after_tree = self.take_sealed(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
         self.read_trailer(after_tree)
     }
@@ -364,8 +365,8 @@ fn int_at(input: &[u8], at: usize) -> Option<i32> {
     input.get(at..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
 }
 
-/// Decodes a digest, and returns its length too. The first versions of the algorithm write a number
-/// as hexadecimal text.
+/// Decodes a digest, and returns its encoded length too. Before version 2 of the algorithm, the
+/// digest is stored as hexadecimal text.
 fn read_digest(rest: &[u8]) -> Option<(ZxidDigest, usize)> {
     let mut input = Decoder::new(Bytes::copy_from_slice(rest));
     let zxid = input.get().ok()?;

@@ -32,7 +32,7 @@ use crate::{
 
 /// The nodes of a server, or a part of them, as its files describe them.
 ///
-/// The memory depends on the number of nodes, not on the logs that are [applied](Self::apply).
+/// Memory use depends on the number of nodes, not on how many logs are [applied](Self::apply).
 #[derive(Clone, Debug)]
 pub struct Tree {
     scope: Scope,
@@ -41,7 +41,7 @@ pub struct Tree {
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
     /// The open sessions, with their timeouts in milliseconds.
     sessions: BTreeMap<SessionId, i32>,
-    /// The ACL of the last node. Most nodes have the same ACL as the one before.
+    /// The last result of `intern_acl`. Consecutive nodes usually have the same ACL.
     last_acl: Option<AclList>,
 }
 

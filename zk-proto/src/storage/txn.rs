@@ -170,9 +170,9 @@ fn decode_multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
     for _ in 0..count {
         let op: OpCode = input.get()?;
         let mut data = Decoder::new(input.buffer()?.unwrap_or_default());
-        // When a server applies a failed multi, it changes the type of the parts before the failed
-        // one to `Error`, and keeps their bytes. A follower that catches up logs them in this form.
-        // So an `Error` part that is longer than an error code has not failed itself.
+        // In a failed multi, a server relabels the parts before the failed one as `Error`, but
+        // keeps their original bodies. A follower that catches up logs them in this form. Such a
+        // body is longer than an error code. Report it as `Ok`, because this part did not fail.
         let txn = if op == OpCode::Error && data.remaining() > ErrorTxn::MIN_BYTES {
             Txn::Error(ErrorTxn { err: ErrorCode::Ok })
         } else {

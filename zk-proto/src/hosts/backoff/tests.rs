@@ -7,7 +7,7 @@
 use super::*;
 
 #[test]
-fn delays_follow_the_table() {
+fn delays_are_short_within_a_round_and_double_between_rounds() {
     struct Case {
         failures: u32,
         servers: usize,
@@ -49,18 +49,19 @@ fn delays_follow_the_table() {
     for Case { failures, servers, min_ms, max_ms } in table {
         let min = Duration::from_millis(min_ms);
         let max = Duration::from_millis(max_ms);
+        let case = alloc::format!("{failures} failures, {servers} servers");
         let mut shortest_seen = Duration::MAX;
         let mut longest_seen = Duration::ZERO;
         for seed in 0..=255 {
             let delay = backoff.delay(failures, servers, &mut Rng::new([seed; 32]));
-            assert!((min..=max).contains(&delay), "{failures} of {servers}, seed {seed}: {delay:?}");
+            assert!((min..=max).contains(&delay), "{case}, seed {seed}: {delay:?} is out of range");
             shortest_seen = shortest_seen.min(delay);
             longest_seen = longest_seen.max(delay);
         }
         // The samples come within 5 % of both ends of the range, so clients drift apart.
         let margin = (max - min) / 20;
-        assert!(shortest_seen <= min + margin, "{failures} of {servers}: at least {shortest_seen:?}");
-        assert!(longest_seen >= max - margin, "{failures} of {servers}: at most {longest_seen:?}");
+        assert!(shortest_seen <= min + margin, "{case}: no delay was below {shortest_seen:?}");
+        assert!(longest_seen >= max - margin, "{case}: no delay was above {longest_seen:?}");
     }
 }
 

@@ -176,7 +176,7 @@ fn dns_srv_has_the_syntax_of_the_java_client() {
 
 #[cfg(not(feature = "dns-srv"))]
 #[test]
-fn a_service_is_refused_without_the_feature() {
+fn dns_srv_is_refused_without_the_feature() {
     let error = "dns-srv://zk.example.com/app".parse::<ConnectString>().unwrap_err();
 
     assert_eq!(error.reason(), &ConnectStringErrorReason::NoDnsSrv);
@@ -207,7 +207,7 @@ fn the_scheme_tls_is_refused_without_the_feature() {
 }
 
 #[test]
-fn a_bad_chroot_is_explained_by_its_path() {
+fn a_bad_chroot_reports_the_path_error() {
     let error = "a:1,b:2/app/".parse::<ConnectString>().unwrap_err();
 
     assert_eq!(error.piece(), "/app/");
@@ -248,7 +248,7 @@ fn no_error_shows_a_password_before_a_host() {
     ] {
         let errors = [text.parse::<ConnectString>().map(drop), text.parse::<Servers>().map(drop)];
         for error in errors.into_iter().chain([text.parse::<Server>().map(drop)]).map(Result::unwrap_err) {
-            // The message says that user and password are not part of a connect string.
+            // "user and password are not part of a connect string, but are given apart"
             assert!(error.to_string().contains("given apart"), "{error}");
             assert!(!format!("{error} {error:?} {} {:?}", error.piece(), error.reason()).contains("sesame"), "{error}");
         }

@@ -43,7 +43,7 @@ fn clients_of_removed_servers_fill_up_the_kept_ones_and_the_rest_go_to_added_one
 }
 
 #[test]
-fn a_growing_list_moves_just_the_share_that_balances() {
+fn adding_servers_moves_only_enough_clients_to_balance_the_load() {
     let mut clients = Clients::connected(hosts(0..6));
 
     let moved = clients.replace(hosts(0..9));
@@ -153,7 +153,7 @@ impl Clients {
         let mut load = self.list.iter().map(|server| (server.to_string(), 0_usize)).collect::<BTreeMap<_, _>>();
         for (rotation, _) in &self.rotations {
             let server = rotation.current().expect("every client has dialled").to_string();
-            *load.get_mut(&server).unwrap_or_else(|| panic!("{when}: a client is at {server}")) += 1;
+            *load.get_mut(&server).unwrap_or_else(|| panic!("{when}: a client uses unlisted {server}")) += 1;
         }
         let share = 1.0 / self.list.len() as f64;
         let expected = Self::SIZE as f64 * share;
@@ -163,7 +163,7 @@ impl Clients {
             let deviation = *clients as f64 - expected;
             assert!(
                 deviation * deviation <= tolerance_squared,
-                "{when}: {server} has {clients} of {expected}: {load:?}"
+                "{when}: {server} has {clients} clients, expected {expected}: {load:?}"
             );
         }
     }

@@ -92,7 +92,7 @@ fn a_migration_ends_when_a_server_works() {
         rotation.next(&mut rng);
         rotation.note_connected();
 
-        // Only the normal order repeats. The rest of a migration would change the first round.
+        // The normal order is the same in each round. If the migration went on, these would differ.
         let round = names((0..6).map(|_| rotation.next(&mut rng)));
         let next_round = names((0..6).map(|_| rotation.next(&mut rng)));
         assert_eq!(round, next_round, "seed {seed}");

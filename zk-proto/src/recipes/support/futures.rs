@@ -8,10 +8,9 @@ use std::{
 
 /// A boxed future, returned by large async functions that several public calls share.
 ///
-/// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and so
-/// does each codegen unit of this crate. A function that is not generic and returns this type is
-/// compiled once, here. But each call allocates, and the function is compiled even for programs
-/// that never call it. `bench/build-times` measures the build time.
+/// Boxing shortens the build (see `bench/build-times`). An `async fn` is compiled again in every
+/// crate and codegen unit that awaits it, but a non-generic function that returns this type is
+/// compiled once, whether or not the program calls it. The price is one allocation per call.
 ///
 /// The public call stays an `async fn`, so that it does nothing before its first poll.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

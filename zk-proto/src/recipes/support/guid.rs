@@ -26,11 +26,11 @@ impl Guid {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);
         let session = session.0.to_le_bytes();
-        // The zxid distinguishes a client from the one whose session it has resumed.
+        // A client that resumes another's session has the same session id, so add the zxid.
         let zxid = client.last_zxid().0.to_le_bytes();
         let salt = session.into_iter().chain(zxid);
-        // Bytes 6 and 8 hold the UUID's version and variant, which are set below. That leaves no
-        // room for the zxid's two highest bytes.
+        // Skip bytes 6 and 8, which get the UUID's version and variant below. So only 14 of the
+        // salt's 16 bytes are used.
         for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
             bytes[index] ^= salt;
         }
@@ -40,7 +40,7 @@ impl Guid {
         Self(bytes)
     }
 
-    /// Returns a new name for requests that belong to no session. Waits if the client has none.
+    /// Returns a new name based on the current session. Waits for a session if there is none.
     ///
     /// # Errors
     ///

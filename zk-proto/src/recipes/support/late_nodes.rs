@@ -2,8 +2,8 @@
 //!
 //! A stalled server can deliver a create after the client has reconnected and found it not applied.
 //! That leaves a node that no guard owns, such as a second node in a lock's queue, until the
-//! session ends. So the client looks for the node every 2 s while the stall may last.
-//! A `LateWriteTracker` knows that period. Without a sign of a stall, no check runs.
+//! session ends. A `LateWriteTracker` knows whether a server may have stalled, and until when the
+//! create can still arrive. During that time, the client looks for the node every 2 s.
 
 use super::{
     child_path::child,
@@ -62,8 +62,8 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 
 /// Removes a node, and removes it again if a late write recreates it.
 ///
-/// The periodic checks start only after the first removal. That is queued behind the write, so by
-/// then the client knows whether the write was lost and can arrive late.
+/// The periodic checks start only after the first removal. Its requests are queued behind the
+/// write, so by then the client knows whether the write was lost and can arrive late.
 pub(crate) struct RemoveNowAndIfRecreated<R> {
     node: R,
     tracker: LateWriteTracker,

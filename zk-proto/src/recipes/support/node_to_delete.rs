@@ -39,7 +39,7 @@ pub(crate) enum NodeToDelete {
     /// owns it and no caller has reserved it.
     ByCommonPrefix { parent: String, prefix: String },
     /// Recognized by the zxid that created it, because a later node may have the same path. Even a
-    /// sequential name can return: if the parent is deleted and created again, its numbers restart.
+    /// sequential name can repeat: if the parent is deleted and created again, its numbers restart.
     ByZxid {
         path: String,
         /// Reserves the node, and stores its creation zxid.
@@ -94,9 +94,8 @@ impl NodeToDelete {
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The token has just identified the node, so delete it at once. Remember its zxid
-                // for a retry. That fails if another task has reserved the node, in which case a
-                // retry compares the token again.
+                // The token has just identified the node, so delete it at once. Switch to `ByZxid`
+                // for the retries. If another task holds the reservation, stay with `ByToken`.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }

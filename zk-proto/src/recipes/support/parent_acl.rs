@@ -30,18 +30,18 @@ pub(super) async fn derive_from_child<'a>(
     path: &str,
     acl: &'a [Acl],
 ) -> Result<Cow<'a, [Acl]>, Error> {
-    let creators = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
+    let create_entries = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
     // These two schemes always include this client, so there is no need to ask the server.
-    if creators().any(|entry| matches!(entry.id.scheme.as_deref(), Some("world" | "auth"))) {
+    if create_entries().any(|entry| matches!(entry.id.scheme.as_deref(), Some("world" | "auth"))) {
         return Ok(acl.into());
     }
-    let has_creators = creators().next().is_some();
-    if has_creators && could_create_children(client, path, acl).await? {
+    let grants_create = create_entries().next().is_some();
+    if grants_create && could_create_children(client, path, acl).await? {
         return Ok(acl.into());
     }
-    let with_caller = [acl, &Acl::creator_all()].concat();
-    match could_create_children(client, path, &with_caller).await {
-        Ok(true) => return Ok(with_caller.into()),
+    let with_own_ids = [acl, &Acl::creator_all()].concat();
+    match could_create_children(client, path, &with_own_ids).await {
+        Ok(true) => return Ok(with_own_ids.into()),
         // `creator_all` is an `InvalidAcl` if the client has not authenticated.
         Ok(false) | Err(Error::Server(ErrorCode::InvalidAcl)) => {}
         Err(error) => return Err(error),
@@ -49,7 +49,7 @@ pub(super) async fn derive_from_child<'a>(
     // Case 3 turns a read-only `world:anyone`, for example, into an open ACL. Skip it if `acl`
     // grants `CREATE` to some identity, because the program has then chosen who may create.
     let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: Perms::ALL, ..entry.clone() }).collect();
-    if !has_creators && could_create_children(client, path, &widened).await? {
+    if !grants_create && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());
     }
     Err(Error::Server(ErrorCode::NoAuth))

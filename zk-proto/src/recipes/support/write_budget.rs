@@ -47,10 +47,10 @@ impl WriteBudget {
         op.logged_bytes(self.client.root(), self.default_acl.as_deref(), self.auth_bytes)
     }
 
-    /// Sends padding after a server has applied `ops` in `transaction_count` transactions. Stops
-    /// when the average size is down to [`MAX_AVERAGE_BYTES`], or when there are as many
-    /// transactions as there would be without batching. Bytes that earlier transactions left
-    /// unused count as `credit`: a batch of 24 KiB leaves 40 KiB for later ones.
+    /// Sends padding after a server has applied `ops` in `transaction_count` transactions.
+    ///
+    /// Each transaction has an allowance of [`MAX_AVERAGE_BYTES`], and padding covers the excess.
+    /// Unused allowance carries over as `credit`: a batch of 24 KiB leaves 40 KiB for later ones.
     ///
     /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
     /// the check causes no failure entry in the audit log. Padding also works without that node,
@@ -63,6 +63,7 @@ impl WriteBudget {
         let padding_count = self.client.with_write_credit(|credit| {
             let allowed = *credit as usize + transaction_count * MAX_AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
+            // Never send more transactions than there would be without batching.
             let max_padding = ops.len() - transaction_count;
             // A padding transaction counts as empty, so it offsets `MAX_AVERAGE_BYTES`.
             let padding_count = excess.div_ceil(MAX_AVERAGE_BYTES).min(max_padding);

@@ -25,12 +25,12 @@ pub(super) enum NodeRead {
 /// If the cached data is still current, an `exists` can confirm that and save the download. This
 /// pays off only if the data is larger than the traffic of that `exists`, `REQUEST_BYTES`.
 pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
-    // If the data is stale, keep this watcher until the loop has its own. Dropping a path's last
+    // Keep the watcher of `exists` until the loop below has set a new one. Dropping a path's last
     // watcher would make the client remove the server's watch, only to set it again.
     let _exists_watcher = match cached {
-        Some(NodeState::Present { data, stat: known }) if data.len() > REQUEST_BYTES => {
+        Some(NodeState::Present { data, stat: cached_stat }) if data.len() > REQUEST_BYTES => {
             let (stat, watcher) = client.exists(path).watch().await?;
-            if let Some(stat) = stat.filter(|stat| is_unchanged(stat, &known)) {
+            if let Some(stat) = stat.filter(|stat| is_unchanged(stat, &cached_stat)) {
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
@@ -62,6 +62,6 @@ pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>)
 }
 
 /// Compares the data's revision and the ACL's version, because a new ACL may deny the read.
-fn is_unchanged(stat: &Stat, known: &Stat) -> bool {
-    Revision::of(stat) == Revision::of(known) && stat.aversion == known.aversion
+fn is_unchanged(stat: &Stat, cached_stat: &Stat) -> bool {
+    Revision::of(stat) == Revision::of(cached_stat) && stat.aversion == cached_stat.aversion
 }

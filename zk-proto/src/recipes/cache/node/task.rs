@@ -47,7 +47,7 @@ enum Input {
     NodeRead(Result<NodeRead, Error>),
     /// The watch has fired, or the back-off is over.
     ReadAgain,
-    /// The watch has ended with its session. The next session has to be waited for.
+    /// The watch has ended with its session. The task waits for the next session.
     SessionOver,
 }
 
@@ -100,6 +100,7 @@ pub(super) async fn run(
                 task.lost_reads = 0;
                 Waiting::Connection
             }
+            // A failed read has set no watch.
             Input::NodeRead(Err(error)) => task.retry_later(error, None),
         };
     }
@@ -130,8 +131,8 @@ impl Task {
             return if is_reading { self.start_full_read(waiting) } else { waiting };
         }
         self.backoff.reset();
-        // The session restores the watch, but the server may not accept it. So read anyway.
-        // If the last read has failed, only a full read shows that the data is readable again.
+        // Read after every reconnect, because the server may reject the restored watch. After an
+        // error, ignore the cached state: only `get_data` shows that the node is readable again.
         let cached = self.publisher.with(|view| view.trouble.is_none().then(|| view.node.clone()));
         self.start_read(cached, waiting)
     }

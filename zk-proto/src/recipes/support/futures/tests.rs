@@ -6,7 +6,7 @@ use std::{
 use super::now_or_never;
 
 #[test]
-fn the_highest_ready_arm_wins_and_lower_ones_are_not_polled() {
+fn the_first_ready_arm_wins_and_later_ones_are_not_polled() {
     let mut is_polled = false;
     let winner = now_or_never(async {
         first! {

@@ -6,8 +6,8 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Random numbers that select nearly all, half and a quarter of the maximum pause.
-const ALL: u64 = u64::MAX;
+/// Random numbers that select (almost) the full maximum pause, half of it, and a quarter.
+const FULL: u64 = u64::MAX;
 const HALF: u64 = 1 << 63;
 const QUARTER: u64 = 1 << 62;
 
@@ -23,7 +23,7 @@ fn each_policy_pauses_and_gives_up_as_documented() {
     let fixed = RetryPolicy::fixed(ms(7));
     let exponential = RetryPolicy::exponential(ms(10), ms(1_000));
     let cases = [
-        Case { policy: RetryPolicy::never(), failures: 1, elapsed: ms(0), random: ALL, expected: None },
+        Case { policy: RetryPolicy::never(), failures: 1, elapsed: ms(0), random: FULL, expected: None },
         Case { policy: fixed, failures: 1, elapsed: ms(0), random: 0, expected: Some(ms(7)) },
         Case { policy: fixed, failures: u32::MAX, elapsed: Duration::MAX, random: 0, expected: Some(ms(7)) },
         Case { policy: fixed.attempts(3), failures: 2, elapsed: ms(0), random: 0, expected: Some(ms(7)) },
@@ -32,7 +32,7 @@ fn each_policy_pauses_and_gives_up_as_documented() {
         // 93 ms + 7 ms reaches the deadline.
         Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(93), random: 0, expected: None },
         // The first retry is immediate. Then the maximum pause doubles from 10 ms, up to 1 s.
-        Case { policy: exponential, failures: 1, elapsed: ms(0), random: ALL, expected: Some(ms(0)) },
+        Case { policy: exponential, failures: 1, elapsed: ms(0), random: FULL, expected: Some(ms(0)) },
         Case { policy: exponential, failures: 2, elapsed: ms(0), random: HALF, expected: Some(ms(5)) },
         Case { policy: exponential, failures: 3, elapsed: ms(0), random: HALF, expected: Some(ms(10)) },
         Case { policy: exponential, failures: 4, elapsed: ms(0), random: QUARTER, expected: Some(ms(10)) },
@@ -52,7 +52,7 @@ fn no_pause_is_longer_than_the_cap_and_none_overflows() {
     for (base, cap) in [(ms(3), ms(40)), (Duration::MAX, Duration::MAX)] {
         let policy = RetryPolicy::exponential(base, cap);
         for failures in 1..200 {
-            for random in [0, 1, ALL / 3, ALL] {
+            for random in [0, 1, FULL / 3, FULL] {
                 let pause = policy.pause(failures, ms(0), random).expect("the policy never gives up");
                 assert!(pause <= cap, "{pause:?}");
             }

@@ -26,7 +26,7 @@ const READS_PER_STEP_AFTER_LOSS: usize = 32;
 pub(in crate::session) struct PromisedSize(NonZeroU32);
 
 impl PromisedSize {
-    /// Returns `None` if two results of so many bytes do not fit a bundle.
+    /// Returns `None` if the result is too large to share a bundle with another of its size.
     #[inline]
     pub(in crate::session::requests) fn new(bytes: usize) -> Option<Self> {
         let bytes = bytes.checked_add(RESULT_OVERHEAD).filter(|bytes| *bytes <= MAX_REPLY_BYTES / 2)?;
@@ -70,10 +70,10 @@ impl Bundling {
     }
 
     /// Returns whether a read that promises `bytes`, without `RESULT_OVERHEAD`, may be bundled.
-    /// Changes nothing: it takes `&mut self` only to share `oversized_bytes_mut`.
     #[inline]
-    pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
-        bytes >= *self.oversized_bytes_mut(op)
+    pub(in crate::session::requests) fn trusts_promise(&self, op: OpCode, bytes: usize) -> bool {
+        let largest = if op == OpCode::GetChildren { self.oversized_list_bytes } else { self.oversized_bytes };
+        bytes >= largest
     }
 
     fn oversized_bytes_mut(&mut self, op: OpCode) -> &mut usize {
@@ -96,8 +96,8 @@ impl<T, W: Clone> Session<T, W> {
         promised_size: Option<PromisedSize>,
         result_bytes: usize,
     ) {
-        let is_broken = |size: Option<PromisedSize>| size.is_some_and(|size| size.bytes() < result_bytes);
-        if !is_broken(promised_size) {
+        let is_exceeded = |size: Option<PromisedSize>| size.is_some_and(|size| size.bytes() < result_bytes);
+        if !is_exceeded(promised_size) {
             return;
         }
         let data_bytes = result_bytes - RESULT_OVERHEAD;
@@ -107,7 +107,7 @@ impl<T, W: Clone> Session<T, W> {
         if data_bytes > *largest {
             *largest = data_bytes;
             for entry in &mut self.send_queue.entries {
-                entry.never_bundle |= entry.op == op && is_broken(entry.promised_size);
+                entry.never_bundle |= entry.op == op && is_exceeded(entry.promised_size);
             }
         }
     }

@@ -73,7 +73,7 @@ pub(super) struct SentReads {
     pub(super) reads: usize,
 }
 
-/// A `multiRead` cannot contain `exists` or `getChildren2`.
+/// Returns whether a `multiRead` may contain `op`. It cannot contain `exists` or `getChildren2`.
 pub(super) fn fits_multi_read(op: OpCode) -> bool {
     matches!(op, OpCode::GetData | OpCode::GetChildren)
 }
@@ -86,8 +86,8 @@ impl<T> SendQueue<T> {
     }
 
     /// Sends one request for at most `limit` of the reads at the front, and passes their entries to
-    /// `on_sent`. Returns `None` if the gate holds them back. Requires `can_bundle_at(0)` and a
-    /// `limit` above 0, so that no `?` below fails.
+    /// `on_sent`. Requires `can_bundle_at(0)` and `limit > 0`. Given that, returns `None` only if
+    /// the gate holds the reads back.
     pub(super) fn send_reads(
         &mut self,
         transmit: &mut Transmit,
@@ -117,7 +117,7 @@ impl<T> SendQueue<T> {
                 first.required_op = OpSet::of(OpCode::MultiRead);
                 frame
             }
-            // A read has only one chunk.
+            // Send the single read's own frame, which is always one chunk.
             None => first.owned_chunks().first()?.clone(),
         };
         // Move the entries in a separate pass, for speed: copying an entry right after changing it

@@ -64,7 +64,7 @@ fn take_result(reply: &mut Bytes, expected_op: OpCode) -> Option<ReadResult> {
             return Some((err, Bytes::new()));
         }
         _ if op != expected_op => return None,
-        // ClickHouse Keeper writes a failed read as its own operation, the error, and no body.
+        // ClickHouse Keeper keeps a failed read's opcode, and sends only the header with the error.
         _ if err != ErrorCode::Ok => HEAD_BYTES,
         OpCode::GetData => buffer_end(reply, HEAD_BYTES)?.checked_add(Stat::MIN_BYTES)?,
         // The only other read is `getChildren`.

@@ -1,8 +1,9 @@
 //! Handles the reply to a *bundle*, a `multiRead` into which the session has combined reads.
 //! Each read keeps its own entry in `in_flight`, and the entries of a bundle are adjacent.
 //!
-//! If the reply is an unexpected error or malformed, the session resends the reads one by one. But
-//! if a later request is in flight, resent reads could see its effect, so they fail instead.
+//! If the reply is malformed, or has an error that bundling may have caused, the session resends
+//! the reads one by one. But if a later request is already in flight, the reads fail instead,
+//! because resending would run them after that request.
 
 use alloc::vec::Vec;
 
@@ -51,7 +52,7 @@ impl<T, W: Clone> Session<T, W> {
         if is_trial && header.err == ErrorCode::Ok {
             ready.gate.mark_supported(first.required_op, &ready.in_flight);
         }
-        if is_unexpected_error(header.err) {
+        if may_be_caused_by_bundling(header.err) {
             if is_trial {
                 // Send no more bundles on this connection.
                 ready.bundles_reads = false;
@@ -117,7 +118,7 @@ impl<T, W: Clone> Session<T, W> {
         header: &ReplyHeader,
         zxid_before: Zxid,
     ) -> Result<(), Violation> {
-        // Without a result, the read gets an empty body, which its caller fails to decode.
+        // A malformed result (`None`) becomes an empty body, so the caller gets a decode error.
         let (err, body) = result.unwrap_or((ErrorCode::Ok, Bytes::new()));
         let bytes = ReplyHeader::MIN_BYTES + body.len();
         // `receive_frame_bytes` limits each read's result, not the bundle's whole reply.
@@ -152,8 +153,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 }
 
-/// An error is expected if each read would get it on its own too.
-fn is_unexpected_error(error: ErrorCode) -> bool {
+/// Returns false for `Ok`, and for the errors that each read would also get on its own.
+fn may_be_caused_by_bundling(error: ErrorCode) -> bool {
     !matches!(
         error,
         ErrorCode::Ok

@@ -16,7 +16,7 @@ use crate::{
     wire::{Decoder, Encoder, Jute},
 };
 
-/// A quick test that spares most requests the copy in [`adapt`].
+/// Returns false if the request can skip [`adapt`], which copies its frame.
 #[inline]
 pub(in crate::session::requests) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
     // A supported operation can still need something unsupported: a multi may contain a

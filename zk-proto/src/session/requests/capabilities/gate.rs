@@ -97,7 +97,7 @@ impl Gate {
         }
     }
 
-    /// Returns whether a request may be sent now. Counts it as sent, or else closes the gate.
+    /// Returns whether a request may be sent now. If so, records it. If not, closes the gate.
     #[inline]
     pub(in crate::session::requests) fn admit<T>(&mut self, entry: &Entry<T>) -> bool {
         self.closed_until.is_none() && self.admit_as(self.kind_of(entry), SentRequest::from(entry))
@@ -110,8 +110,8 @@ impl Gate {
             return if is_write { Kind::Write } else { Kind::Read };
         }
         if entry.op == OpCode::Multi {
-            // A refused multi causes no disconnect. One that may be resent is declared to be a
-            // read, so later requests may overtake it.
+            // A refused multi causes no disconnect, so only the order of its resend matters. Later
+            // requests may overtake a multi that its caller has marked as safe to resend.
             return if is_write { Kind::TrialMulti } else { Kind::Read };
         }
         if is_write { Kind::TrialWrite } else { Kind::TrialRead }
@@ -141,8 +141,8 @@ impl Gate {
 
     #[inline]
     fn request_to_wait_for(&self, kind: Kind, required_op: OpSet) -> Option<SentRequest> {
-        // A trial need not wait for the same operation. Two `createTTL` requests are both trials
-        // and writes, but a server that refuses the first cannot apply the second either.
+        // Trials of the same operation need not wait for each other. For example, a server that
+        // refuses one `createTTL` cannot apply a second one either.
         let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
         match kind {
             Kind::Read => None,
@@ -153,8 +153,8 @@ impl Gate {
     }
 
     /// As [`admit`](Self::admit), for a request that must be the only one in flight.
-    pub(in crate::session::requests) fn admit_alone<T>(&mut self, entry: &Entry<T>, is_idle: bool) -> bool {
-        let is_admitted = is_idle && self.admit(entry);
+    pub(in crate::session::requests) fn admit_alone<T>(&mut self, entry: &Entry<T>, nothing_in_flight: bool) -> bool {
+        let is_admitted = nothing_in_flight && self.admit(entry);
         // Close the gate in either case. If `entry` was admitted, its reply opens the gate. If not,
         // the gate opens when no older request is in flight.
         self.closed_until = Some(entry.id);
@@ -213,9 +213,8 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
 /// session's own requests are safe to lose too, except `Close`.
 fn counts_as_write<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
-        Owner::Caller { watch: None, .. } | Owner::Detached { watch: None } | Owner::Session(Internal::Close) => {
-            !entry.resend
-        }
-        Owner::Caller { .. } | Owner::Detached { .. } | Owner::Session(_) => false,
+        Owner::Caller { watch, .. } | Owner::Detached { watch } => watch.is_none() && !entry.resend,
+        Owner::Session(Internal::Close) => !entry.resend,
+        Owner::Session(_) => false,
     }
 }

@@ -63,7 +63,7 @@ pub(in crate::session::requests) fn substitute_op(op: OpCode) -> OpCode {
 pub(in crate::session::requests) fn encode_substitute(op: OpCode, out: &mut Encoder<'_>) {
     match op {
         OpCode::Sync => out.path("/"),
-        // This node is small or missing.
+        // The dummy read is cheap, because this node is small on Keeper and missing on ZooKeeper.
         _ => MultiRead { ops: vec![ReadOp::GetData(GetData::new(FEATURE_FLAGS))] }.encode(out),
     }
 }

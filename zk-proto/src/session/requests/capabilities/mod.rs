@@ -67,7 +67,7 @@ impl OpSet {
     /// Returns the set with this operation. It is empty if all servers support the operation.
     #[inline]
     pub(in crate::session) fn of(op: OpCode) -> Self {
-        // A fast path: most requests are older operations.
+        // Fast path: `create2` has the lowest opcode of all optional operations.
         if op.code() < OpCode::Create2.code() { Self::EMPTY } else { Self(bit(op)) }
     }
 
@@ -122,12 +122,12 @@ fn bit(op: OpCode) -> u16 {
 }
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names no
-/// operation. `suspect` holds the multi's newest optional operation, or is empty.
+/// operation, so the `suspect` is the multi's newest optional operation, if it has one.
 ///
-/// The real cause may be a `create2` in the same multi, so the guess includes that too. Falling
-/// back to `create` is harmless even if the guess is wrong.
+/// The guess is all operations of the suspect's release or later, plus `create2`. A `create2` in
+/// the same multi may be the real cause, and falling back to `create` is harmless.
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
-    // `create2` is from 3.5.0, so going by its release would disable every optional operation.
+    // Blame only `create2` itself, because "3.5.0 or later" would disable every optional operation.
     if suspect == OpSet::CREATE2 {
         return suspect;
     }

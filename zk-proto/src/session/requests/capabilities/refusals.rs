@@ -7,8 +7,8 @@
 //! connection. The session records `create2` as unsupported, reconnects, and resends the request as
 //! a plain `create`. A refused request without such a fallback fails.
 //!
-//! A link keeps two records: `unsupported` has the operations not to send, and `gate` those that
-//! still need a trial. A request is judged by its `required_op`: its newest optional operation.
+//! For each connection, `unsupported` holds the operations not to send, and `gate` those that still
+//! need a trial. A request's `required_op` is the operation in it that needs the newest server.
 
 use bytes::Bytes;
 
@@ -149,9 +149,9 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The server's version supports the operation, so it needs no further trial.
+            // The gate tracks only the server's version, which is new enough for this operation.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
-            // But its watch manager does not, so stop sending persistent watches.
+            // The watch manager still rejects persistent watches, so stop sending them.
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }
     }

@@ -57,10 +57,10 @@ impl CreateOutcome {
     }
 }
 
-/// When a worker reads the entry.
+/// Whether a worker reads the entry before, with or after its claim.
 ///
-/// A queue can limit how often an item is delivered. The entry's version then [counts](count) the
-/// claims: for each one, the worker writes the entry's data back unchanged.
+/// A queue can limit how often an item is delivered. The worker then [*counts*](count) each claim:
+/// it writes the entry's data back unchanged, which raises the entry's version by one.
 #[derive(Debug)]
 pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
