@@ -364,7 +364,8 @@ impl<R> Builder<R> {
     /// [provide the thread](Runtime::start_in_own_thread). The runtimes of all adapters do.
     pub fn with_runtime<S: Runtime>(self, runtime: S) -> Builder<S> {
         let in_own_thread: fn(&S, Driver) = S::start_in_own_thread;
-        Builder { runtime, start: self.start.and(Some(in_own_thread)), options: self.options }
+        let wants_own_thread = self.start.is_some();
+        Builder { runtime, start: wants_own_thread.then_some(in_own_thread), options: self.options }
     }
 
     /// Creates a client and its driver, without starting the driver. Run it with
@@ -386,7 +387,7 @@ impl<R> Builder<R> {
             kind: RefKind::User,
             request_timeout: options.request_timeout,
         });
-        // The state needs its copy only for the count of reload failures.
+        // The state keeps a clone, for the metric of failed TLS reloads.
         #[cfg(feature = "tls")]
         shared.with(|state, _| state.tls = options.tls.clone().map(Box::new));
         #[cfg(feature = "tls")]

@@ -9,10 +9,11 @@
 //! * *Rechecks*. A server sends no events for a node that the client may not read, so recipes poll
 //!   their watched nodes with `exists`.
 //!
-//! The cluster suspends syncs and rechecks with [`Idling::hold_rechecks`], until an ACL denies
-//! reads. From then on they continue until the test ends, so a fault in one could come too late for
-//! the client to recover. The cluster thus injects none into them. It recognizes them with
-//! [`Idling::take_check`] and [`Idling::is_holders_sync`].
+//! The cluster suspends syncs and rechecks with [`Idling::hold_rechecks`] until an ACL denies a
+//! read. From then on, the client sends them until the test ends.
+//!
+//! The cluster injects no faults into these requests, because the test might end before the client
+//! has recovered. It recognizes them with [`Idling::take_check`] and [`Idling::is_holders_sync`].
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -74,8 +75,9 @@ impl Idling {
     /// Begins to skip heartbeats. Call [`resume_heartbeats`](Self::resume_heartbeats) before the
     /// driver is polled again, so that it does not find them overdue.
     ///
-    /// Returns `None`, and skips nothing, if the client is busy or gone. Otherwise the inner option
-    /// is the client's next deadline apart from heartbeats, if it has one.
+    /// * `None`: the client is busy or was dropped, and skips nothing.
+    /// * `Some(None)`: the driver can sleep indefinitely.
+    /// * `Some(Some(deadline))`: the driver must wake then, for work other than heartbeats.
     pub fn skip_heartbeats(&self, clock: &Arc<dyn Fn() -> Instant + Send + Sync>) -> Option<Option<Instant>> {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
@@ -93,7 +95,7 @@ impl Idling {
         let shared = self.0.upgrade()?;
         let mut state = shared.lock();
         let counted_by_tasks = state.skipped_heartbeats.take()?.count;
-        // The session counts the heartbeats that have become due since a task last did so.
+        // Add the heartbeats that have become due since the state was last locked.
         let (newly_counted, last_sent) = state.session.skip_heartbeats(now);
         Some((counted_by_tasks + newly_counted, last_sent))
     }

@@ -8,12 +8,11 @@
 //! Most recipes put a GUID in their nodes' names. It ends with a *tag*, a keyed hash of the
 //! parent's path. Other names have no tag, such as those that the program chooses.
 //!
-//! | node | the search recognizes it by | and leaves it alone while it has |
-//! |---|---|---|
-//! | tagged name | its tag | an [`Ownership`] |
-//! | work queue's claim | [`Place::ClaimsBelow`], and a tag in its data | an [`Ownership`] |
-//! | untagged, sequential | [`Place::SequentialPrefix`] and its `czxid` | a [`NodeReservation`] |
-//! | untagged, fixed path | [`Place::ReleasedNode`] and its `czxid` | not been released |
+//! * A node with a tagged name is recognized by its tag. It is in use while an [`Ownership`]
+//!   exists.
+//! * A work queue's claim is treated likewise, but has the tag in its data.
+//! * An untagged node is recognized by its [`Place`] and `czxid`. A sequential one is in use while
+//!   a [`NodeReservation`] exists. One with a fixed path is not recorded until it is released.
 //!
 //! Releasing a node of any kind widens the [`SearchScope`].
 
@@ -115,8 +114,8 @@ impl NodeLedger {
         }
     }
 
-    /// Keeps `owned_names`, because each `Ownership` removes its own entry. Keeps `search_scope`
-    /// too: a scope that is too wide misses no orphan.
+    /// Forgets the session that has ended. `owned_names` stays, because each `Ownership` removes
+    /// its own entry. `search_scope` stays, because a scope that is too wide misses no orphan.
     pub(super) fn end_session(&mut self) {
         self.places.clear();
         self.orphan_search = None;
@@ -154,7 +153,7 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    /// The caller must cut `name` off after its tag.
+    /// `name` is the node's name up to the end of its tag.
     pub(crate) fn new(client: &Client, parent: &str, name: &str) -> Self {
         client.with_ledger(|ledger| ledger.owned_names.insert(name.to_string()));
         Self { shared: client.session_ref.shared.clone(), parent: parent.to_string(), name: name.to_string() }
@@ -198,7 +197,7 @@ impl Drop for NodeReservation {
     fn drop(&mut self) {
         self.shared.with(|state, _| {
             state.recipes.reserved_nodes.remove(&(self.session, self.created));
-            // `Below` finds only tagged names.
+            // This node has no tag, so a search with `SearchScope::Below` would miss it.
             state.recipes.ledger.get_or_insert_default().search_scope = SearchScope::Anywhere;
         });
     }

@@ -37,8 +37,8 @@ impl Client {
         self.session_ref.shared.lock().recipes.lapses.cause
     }
 
-    /// Sets [`last_lapse`](Self::last_lapse) when a guard is presumed lost. If `validity` has
-    /// already recorded the lapse with a cause, keeps that: the session may have recovered since.
+    /// Sets [`last_lapse`](Self::last_lapse) when a guard is presumed lost. Keeps a cause that was
+    /// already recorded for this lapse, because the session may have recovered since.
     pub(crate) fn record_lapse_cause(&self, confirmed_when_held: Instant) {
         let mut state = self.session_ref.shared.lock();
         let is_lapse_recorded = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held).is_some();

@@ -14,7 +14,7 @@ use crate::{Config, session::State};
 /// The shortest interval, so that a mistaken setting does not flood the server.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many nodes a client rechecks at most in an interval that the program has set.
+/// With a custom `recheck_interval`, the most nodes that a client rechecks per interval.
 const MAX_NODES_PER_INTERVAL: u32 = 32;
 
 struct Rate {
@@ -47,8 +47,7 @@ impl Client {
         // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
         let shared = &self.session_ref.shared;
-        // A test cluster suspends rechecks until an ACL denies a read. Before that, its server
-        // cannot withhold events.
+        // Rechecks are needless until an ACL denies a read, so a test cluster suspends them.
         #[cfg(feature = "test-hooks")]
         if shared.lock().are_rechecks_suspended {
             return Some(Sleep::new(shared, When::Suspended(pause)));
@@ -56,9 +55,10 @@ impl Client {
         Some(Sleep::new(shared, When::In(pause)))
     }
 
-    /// Returns the wait until a recipe may recheck a node, or `None` if rechecks are off.
-    /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
-    /// place in that order, so that they delay a lock's holder or waiter by one turn at most.
+    /// Returns a timer that fires at the caller's turn to recheck, or `None` if rechecks are off.
+    ///
+    /// Turns are granted in call order, and a timer that is not polled does not block later ones.
+    /// All caches share one position in the queue, so they delay a lock by at most one turn.
     pub(crate) fn recheck_permit(&self, is_cache: bool) -> Option<Sleep> {
         let spacing = self.recheck_rate()?.min_spacing;
         let when = if is_cache { When::CacheRecheck(spacing) } else { When::Recheck(spacing) };

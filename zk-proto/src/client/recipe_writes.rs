@@ -16,8 +16,8 @@ impl Client {
         self.session_ref.shared.lock().session.write_sizes()
     }
 
-    /// Passes the *credit* to `change`: the bytes by which recent transactions have stayed below
-    /// the limit on their average size.
+    /// Lets `change` update the write credit. Recipes limit the average size of their transactions:
+    /// a small one earns credit, in bytes, which a later large one can spend.
     pub(crate) fn with_write_credit<T>(&self, change: impl FnOnce(&mut u32) -> T) -> T {
         change(&mut self.session_ref.shared.lock().recipes.write_credit)
     }
@@ -34,14 +34,14 @@ impl Client {
         state.recipes.batch_lost_at = Some(state.now());
     }
 
-    /// Returns a mark to take before a write, and to pass to [`stall_since`](Self::stall_since) if
-    /// its reply is lost. Only the module `lost_write` may use it.
+    /// Marks the start of a write. If the reply is lost, pass the mark to
+    /// [`stall_since`](Self::stall_since). Only the module `lost_write` may call either.
     pub(crate) fn write_mark(&self) -> WriteMark {
         self.session_ref.shared.lock().session.write_mark()
     }
 
-    /// A server that hangs may still apply a write after the client has left it. Returns the latest
-    /// such stall that affects writes since `mark`. Only the module `lost_write` may use it.
+    /// Returns the latest server stall that may have delayed a write made since `mark`. A stalled
+    /// server can still apply the write after the client has disconnected from it.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
         self.session_ref.shared.lock().session.stall_since(mark)
     }
@@ -52,11 +52,11 @@ impl Client {
         self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), czxid)
     }
 
-    /// Makes a best-effort extra delete of a receipt: an ephemeral node that a transaction creates
-    /// to show that it was applied. The recipe's own delete must still follow.
+    /// Deletes a *receipt* ahead of the send queue, so that receipts do not pile up. A receipt is
+    /// an ephemeral node that a transaction creates to prove that it was applied.
     ///
-    /// Acts only if the session has many ephemeral nodes. The delete overtakes the send queue, so
-    /// that receipts do not pile up, and is never resent.
+    /// The recipe must still send its own delete, because this one is sent only if the session has
+    /// many ephemeral nodes, and is never resent.
     pub(crate) fn delete_receipt_early(&self, path: &str) {
         self.session_ref.shared.with(|state, wakes| {
             if state.session.wants_early_deletes() {

@@ -8,7 +8,7 @@ use std::{
 
 use super::Client;
 
-/// At most one value of each type. Weak, because a value may contain a client.
+/// At most one value of each type. Weak to avoid a cycle, because a value may contain a client.
 #[derive(Debug, Default)]
 pub(crate) struct SharedValues(Vec<Weak<dyn Any + Send + Sync>>);
 

@@ -34,7 +34,7 @@ pub struct States {
 
 impl States {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        let (key, position) = shared.with(|client, _| client.states.subscribe(client.session.state()));
+        let (key, position) = shared.with(|state, _| state.states.subscribe(state.session.state()));
         Self { shared: shared.clone(), key, position }
     }
 

@@ -4,9 +4,9 @@
 //! every other call. The lower of two limits applies:
 //!
 //! * A fair share of the *window*, the session's limit on requests in flight.
-//! * A ramp-up by the job's own replies. Large replies take time and memory, and their size is not
-//!   known in advance. The window may have grown on small replies to other requests, while this
-//!   job's nodes have 1 MiB each.
+//! * A limit that starts low and ramps up as the job's replies arrive, unless they are large. The
+//!   window alone would not bound memory: it may have grown on small replies to other requests,
+//!   while this job's nodes have 1 MiB each.
 
 use std::sync::Arc;
 
@@ -28,9 +28,10 @@ pub(crate) struct WindowShare {
 
 impl WindowShare {
     /// Counts a reply to the job. The earlier count decays by the reply's share of [`RECENT_BYTES`]
-    /// (8 MiB). With replies of 1 MiB, for example, the estimate approaches 8.
+    /// (8 MiB). With replies of 1 MiB, for example, the count approaches 8.
     pub(crate) fn note_reply(&mut self, bytes: usize) {
-        self.recent_replies = 1.0 + self.recent_replies * (1.0 - bytes as f32 / RECENT_BYTES as f32).max(0.0);
+        let decay_factor = (1.0 - bytes as f32 / RECENT_BYTES as f32).max(0.0);
+        self.recent_replies = 1.0 + self.recent_replies * decay_factor;
     }
 
     /// Marks the job as active, and returns how many unanswered requests it may have: at least one.

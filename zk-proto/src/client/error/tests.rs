@@ -42,7 +42,7 @@ fn a_failure_to_connect_names_each_server_with_its_last_cause() {
 }
 
 #[test]
-fn only_the_error_of_a_lost_session_points_to_the_report() {
+fn the_message_mentions_last_loss_after_expiry_but_not_after_close() {
     let message = |end| Error::Ended { end, sent: Sent::No }.to_string();
 
     let expected = "session expired; the request was not sent; `Client::last_loss` returns the cause";

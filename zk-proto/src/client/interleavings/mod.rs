@@ -58,7 +58,8 @@ fn in_many_schedules(scenario: impl Fn() + Clone + Send + Sync + 'static) {
 /// how many requests the server has answered. On that server, a node's data is its path.
 fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -> usize {
     let net = Arc::new(Net::default());
-    let (client, driver) = builder.build([7; 32]);
+    let seed = [7; 32];
+    let (client, driver) = builder.build(seed);
     let serving = thread::spawn({
         let net = net.clone();
         move || serve(&net, options)
@@ -92,8 +93,7 @@ fn wait<F: IntoFuture>(future: F) -> F::Output {
     future::block_on(future.into_future())
 }
 
-/// Polls a future once.
-fn poll<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
+fn poll_once<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
     let polled = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx)));
     match wait(polled) {
         Poll::Ready(output) => Some(output),
@@ -168,7 +168,7 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
             in_threads(client, 3, |client, path| {
                 // Abandon a request in three ways: stop polling it, drop it, and detach it.
                 let mut given_up = pin!(client.get_data("/nobody").watch().into_future());
-                _ = poll(given_up.as_mut());
+                _ = poll_once(given_up.as_mut());
                 drop(client.get_data("/nobody").send());
                 client.get_data("/nobody").send().detach();
                 assert_eq!(wait(client.get_data(path)).unwrap().0, path);
@@ -178,18 +178,18 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
 }
 
 #[test]
-fn callers_of_a_full_session_get_their_places_in_turn() {
+fn every_caller_waiting_on_a_full_send_queue_is_served() {
     in_many_schedules(|| {
         let mut config = Config::new("zk:2181".parse().unwrap());
-        // One request can be queued, and one in flight. Further callers wait for a free place.
+        // One request can be queued, and one in flight. Further callers wait for room.
         config.limits.backlog_requests = 1;
         config.limits.in_flight_requests = 1;
         run(Builder::from_config(config), ServerOptions::default(), |client| {
             in_threads(client, 4, |client, path| {
                 if path == "/0" {
-                    // A caller that leaves the queue does not block it.
+                    // This caller stops waiting, which must not block the others.
                     let mut given_up = pin!(client.get_data(path).into_future());
-                    _ = poll(given_up.as_mut());
+                    _ = poll_once(given_up.as_mut());
                 } else {
                     assert_eq!(wait(client.get_data(path)).unwrap().0, path);
                 }
@@ -205,7 +205,7 @@ fn an_event_precedes_the_reply_to_the_write_that_caused_it() {
             in_threads(client, 2, |client, path| {
                 let (_, _, mut watcher) = wait(client.get_data(path).watch()).unwrap();
                 wait(client.set_data(path, b"")).unwrap();
-                let event = poll(pin!(watcher.changed())).expect("the event is there");
+                let event = poll_once(pin!(watcher.changed())).expect("the event should arrive before the reply");
                 assert_eq!(event.unwrap().kind, WatchedEventKind::NodeDataChanged);
             });
         });
@@ -234,7 +234,7 @@ fn no_caller_waits_for_ever_after_a_lost_connection() {
         // Time stands still, so a back-off would never end.
         config.backoff.initial = Duration::ZERO;
         // The server disconnects once, instead of answering the third request.
-        run(Builder::from_config(config), ServerOptions { hangs_up_after: Some(3) }, |client| {
+        run(Builder::from_config(config), ServerOptions { disconnect_at_request: Some(3) }, |client| {
             in_threads(client, 3, |client, path| {
                 assert_eq!(wait(client.get_data(path).resend()).unwrap().0, path);
                 match wait(client.set_data(path, b"")) {
@@ -286,10 +286,10 @@ fn the_scenarios_find_a_driver_that_sleeps_despite_a_request() {
 
 #[cfg(zk_broken)]
 #[test]
-fn the_scenarios_find_a_free_place_for_which_no_caller_is_woken() {
+fn the_scenarios_find_a_missed_wake_up_when_the_send_queue_has_room() {
     assert_bug_is_found(
         "does not wake the next caller in the wait queue",
-        callers_of_a_full_session_get_their_places_in_turn,
+        every_caller_waiting_on_a_full_send_queue_is_served,
     );
 }
 

@@ -71,13 +71,13 @@ impl Net {
 
 impl Connection {
     /// Waits for the client's next frame. Returns `None` when the client has closed the connection.
-    pub(super) fn frame(&self) -> Option<BytesMut> {
+    pub(super) fn read_frame(&self) -> Option<BytesMut> {
         let mut state = self.state.lock().unwrap();
         loop {
             if let Some((length, rest)) = state.to_server.split_first_chunk() {
                 let length = usize::try_from(i32::from_be_bytes(*length)).unwrap();
                 if rest.len() >= length {
-                    state.to_server.advance(4);
+                    state.to_server.advance(size_of::<i32>());
                     return Some(state.to_server.split_to(length));
                 }
             }
@@ -101,7 +101,6 @@ impl Connection {
         }
     }
 
-    /// Closes the connection.
     pub(super) fn close(&self) {
         let reader = {
             let mut state = self.state.lock().unwrap();

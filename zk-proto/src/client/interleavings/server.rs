@@ -18,8 +18,8 @@ const WATCH_EVENT_XID: i32 = -1;
 /// What the server does besides answering.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ServerOptions {
-    /// Closes one connection after this many requests, without answering the last of them.
-    pub(super) hangs_up_after: Option<usize>,
+    /// Closes the connection instead of answering this request, counted from 1.
+    pub(super) disconnect_at_request: Option<usize>,
 }
 
 /// Serves one client until there are no more connections. Returns how many requests it has
@@ -43,7 +43,7 @@ struct Server {
 impl Server {
     /// Accepts the handshake, and then answers requests until the connection ends.
     fn serve(&mut self, connection: &Connection) {
-        let Some(_connect_request) = connection.frame() else { return };
+        let Some(_connect_request) = connection.read_frame() else { return };
         connection.send(&encode(&[&ConnectResponse {
             protocol_version: 0,
             timeout_ms: 10_000,
@@ -53,11 +53,11 @@ impl Server {
         }]));
         // The paths with a one-shot watch, once for each watch.
         let mut watched = Vec::new();
-        while let Some(frame) = connection.frame() {
+        while let Some(frame) = connection.read_frame() {
             let mut request = Decoder::new(frame.freeze());
             let header: RequestHeader = request.get().unwrap();
             self.received += 1;
-            if self.options.hangs_up_after == Some(self.received) {
+            if self.options.disconnect_at_request == Some(self.received) {
                 return;
             }
             self.answered += 1;

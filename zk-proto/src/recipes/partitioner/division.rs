@@ -30,7 +30,7 @@ pub(super) fn divide<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[
             }
         }
     }
-    // Every partition has an owner now: for each one, some member had room when its pair came.
+    // `flatten` drops nothing if there are members: the shares add up to the number of partitions.
     owners.into_iter().flatten().collect()
 }
 

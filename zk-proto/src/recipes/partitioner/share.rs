@@ -50,7 +50,7 @@ impl Share {
         let status = &self.status.0;
         match status.take().await {
             Ok((name, acquired)) => Ok(Partition::new(self.client.clone(), name, acquired, status.clone())),
-            // Leaving consumes the share, so only the end of the client can get here.
+            // `Left` cannot occur here, because leaving consumes or drops the share.
             Err(EndReason::Left | EndReason::ClientEnded) => Err(client_ended_error(&self.client)),
         }
     }
@@ -74,9 +74,9 @@ impl Share {
         &self.membership
     }
 
-    /// Leaves, and waits until the server has deleted the member's node, even across reconnects.
-    /// The member then has to [give back](super::PartitionEnd::Left) its partitions. Others wait
-    /// until it has.
+    /// Leaves the group, and waits until the server has deleted the member's node, even across
+    /// reconnects. The member must still [release](super::PartitionEnd::Left) its partitions before
+    /// other members can acquire them.
     ///
     /// # Errors
     ///

@@ -39,7 +39,7 @@ pub(super) struct Published {
     end: Option<EndReason>,
 }
 
-/// Why a member no longer wants any partitions.
+/// Why a member has *ended*, after which it acquires no more partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReason {
     Left,
@@ -90,7 +90,7 @@ impl SharedStatus {
         self.published.wait_for(outcome).await
     }
 
-    /// Waits until the member should have the partition. `Err` when it no longer wants any.
+    /// Waits until the partition is assigned to the member. Fails if the member has ended.
     pub(super) async fn until_assigned(&self, partition: &str) -> Result<(), EndReason> {
         let outcome = |published: &Published| match published.end {
             None => published.is_assigned(partition).then_some(Ok(())),
@@ -145,7 +145,7 @@ impl SharedStatus {
                 if !is_lost && snapshot.is_assigned(&name) {
                     return Ok((name, acquired));
                 }
-                // This releases the lock. Its task acquires it again if it is still assigned.
+                // Release the lock. If the partition is still assigned, its task locks it again.
                 drop(acquired);
                 continue;
             }
@@ -212,7 +212,6 @@ pub struct ShareState {
     /// The ids of members that divide another set, sorted. There should be none, except while a new
     /// version of a program replaces an old one.
     pub dissenters: Arc<[Arc<str>]>,
-    /// The last error of the server, if no partition was acquired and no member has joined or left
-    /// since.
+    /// The server's last error. Cleared when a partition is acquired, or a member joins or leaves.
     pub refusal: Option<Error>,
 }

@@ -66,8 +66,7 @@ impl ShareUpdater {
                 self.compute_share(&view, &membership, state);
                 state.refusal = view.errors().next().map(|(_, error)| error.clone());
             });
-            // Wait for a change of the member list or of this member's node. If the server still
-            // refuses then, the next `settled` reports that again.
+            // Wait for a change of the member list or of this member's node.
             first! {
                 changed = cache.changed(&view) => if changed.is_err() {
                     return;

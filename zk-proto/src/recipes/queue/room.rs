@@ -42,9 +42,8 @@ impl Store {
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let may_wait = when_full == WhenFull::Wait;
-        // An outdated count of foreign children can make the queue look full. That only delays a
-        // producer that waits. A producer that may not wait would wrongly return `Put::Full`, so it
-        // does not use that count.
+        // The cached count of foreign children may be stale, and make the queue look full. That
+        // only delays a waiting producer, but any other would wrongly return `Put::Full`.
         let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if waits_by_stat {
@@ -119,8 +118,8 @@ impl Store {
         if self.count_entries(&names) < limit {
             return Ok(true);
         }
-        // This watcher polls for dropped events itself. It fails if the session ends, which is just
-        // another reason to check again.
+        // Unlike a plain `Watcher`, this one also polls for changes that an ACL hides. Ignore its
+        // error: if the session has ended, the queue must be checked again too.
         _ = watcher.changed().await;
         // A `Stat` is cheaper than another list, but counts foreign children too. If those make the
         // queue look full, the next call's list finds the room.

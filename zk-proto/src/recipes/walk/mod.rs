@@ -75,10 +75,10 @@ use crate::{
 /// The walk shares the session's [request window](crate::Limits::min_in_flight_requests) with other
 /// requests.
 ///
-/// The walk reads up to 1,024 nodes ahead. It stops while about 16 MiB of data wait for the caller,
-/// so a slow caller slows down the walk. It also keeps the names of the children of each node on
-/// the path to the current one. The walk estimates the size of the reads in flight from recent
-/// nodes. So if many large nodes follow small ones, up to 1,024 large nodes can arrive at once.
+/// The walk reads up to 1,024 nodes ahead. It pauses while about 16 MiB of data are buffered or in
+/// flight, so a slow caller slows down the walk. The size in flight is estimated from recent nodes:
+/// if many large nodes follow small ones, up to 1,024 large nodes can arrive at once. The walk also
+/// keeps the child list of each ancestor of the current node.
 #[must_use = "streams do nothing unless polled"]
 pub struct TreeWalk<N = NodeData> {
     traversal: Traversal,

@@ -28,8 +28,8 @@ use crate::{
 /// Sending this much unwanted data costs a server about as much as one unbatched read.
 const MAX_BYTES_READ_FOR_STAT: usize = 4 << 10;
 
-/// A node is given up when its reads have failed this often in total with `Error::Lost`. The client
-/// resends reads by itself, so that error means that the reply breaks the connection.
+/// The walk reports a node as unreadable after this many `Error::Lost`. The client resends reads
+/// after an ordinary disconnect, so that error suggests that the reply breaks the connection.
 const MAX_LOST_REPLIES: u8 = 3;
 
 /// Each data reply shrinks `node_size_estimate` by one part in this many, so that the walk
@@ -57,7 +57,8 @@ pub(super) struct Reader {
     /// The requested nodes, indexed by `NodeKey`.
     nodes: Vec<RequestedNode>,
     free_keys: Vec<NodeKey>,
-    /// Whether to get a `Stat` from a batched `getData`. Cleared by a node above `max_node_bytes`.
+    /// Whether to get a `Stat` from a batched `getData`. False once a node exceeds
+    /// `max_node_bytes`.
     stat_via_get_data: bool,
     /// The size of the largest recent node. Each data read in flight counts as this much.
     node_size_estimate: usize,
@@ -73,9 +74,9 @@ pub(super) struct RequestedNode {
     /// Whether the node is the last of its siblings.
     pub(super) is_last: bool,
     pub(super) contents: Contents,
-    /// The children, until the walk continues with them.
+    /// The child list, until the traversal takes it.
     pub(super) children: Option<Children>,
-    /// Why it cannot be read.
+    /// Why the node cannot be read.
     pub(super) error: Option<Error>,
     pub(super) is_deleted: bool,
     /// The node's `czxid`, from the first reply that has a `Stat`.
@@ -223,7 +224,7 @@ impl Reader {
         key
     }
 
-    /// Must follow each run of `request_node` calls.
+    /// Sends the postponed `getACL` reads. Call it after each series of `request_node` calls.
     pub(super) fn request_acls(&mut self) {
         for key in core::mem::take(&mut self.acls_to_request) {
             self.start_read(key, Read::Acl);

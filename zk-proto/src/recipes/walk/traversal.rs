@@ -16,7 +16,7 @@ use super::{
 };
 use crate::recipes::support::cleanup::child;
 
-/// How many nodes at the front of the queue are requested at most, which bounds the memory.
+/// The maximum number of nodes to read ahead, which bounds memory use.
 const MAX_NODES_AHEAD: usize = 1024;
 
 /// The limit on data that is read ahead, whether received or still in flight. Above it, only the

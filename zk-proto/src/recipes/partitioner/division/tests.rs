@@ -38,7 +38,7 @@ fn every_partition_has_one_owner_and_shares_differ_by_one_at_most() {
 
 #[test]
 fn without_members_no_partition_has_an_owner() {
-    assert_eq!(divide(&names("p", 3), &names("m", 0)), [0; 0]);
+    assert_eq!(divide(&names("p", 3), &names("m", 0)), Vec::<usize>::new());
 }
 
 /// Members of all versions must agree, so these values must not change.
@@ -57,20 +57,23 @@ fn a_member_that_joins_or_leaves_moves_few_partitions() {
         for members in 2..12 {
             let (moved, needed) = moved(&names("partition", count), &names("member", members));
             // The bound for a single case is loose: about three times the minimum.
-            assert!(moved >= needed && moved <= 3 * needed + 3, "{count} among {members}: {moved} for {needed}");
+            assert!(
+                moved >= needed && moved <= 3 * needed + 3,
+                "{count} among {members}: {moved} moves, minimum {needed}"
+            );
             total_moved += moved;
             total_needed += needed;
         }
     }
     // Over all cases, the moves exceed the minimum by less than 25 %.
-    assert!(4 * total_moved < 5 * total_needed, "{total_moved} are moved, and {total_needed} would do");
+    assert!(4 * total_moved < 5 * total_needed, "{total_moved} moves, minimum {total_needed}");
 }
 
 #[test]
 fn different_sets_have_different_fingerprints() {
     let table = [vec![], vec!["a"], vec!["ab"], vec!["a", "b"], vec!["a", "bc"], vec!["ab", "c"], vec!["a", "b", "c"]];
     let fingerprints = table.map(|set| fingerprint(&set.into_iter().map(Arc::from).collect::<Vec<_>>()));
-    for (place, one) in fingerprints.iter().enumerate() {
-        assert!(!fingerprints[..place].contains(one), "{fingerprints:?}");
+    for (index, fingerprint) in fingerprints.iter().enumerate() {
+        assert!(!fingerprints[..index].contains(fingerprint), "{fingerprints:?}");
     }
 }

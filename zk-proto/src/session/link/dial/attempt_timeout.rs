@@ -3,8 +3,8 @@
 //! A server that did not answer its last attempt is *silent*. It may be dead or only slow. Waiting
 //! long for a dead one lets the session expire, but short attempts never reach a slow one.
 //!
-//! So its *ordinary* limit varies by *round*, which is one attempt at each server. With three
-//! servers and a session timeout of 10 s, the limit repeats in a *cycle* of four rounds:
+//! So the *ordinary* limit for a silent server varies by *round*, which is one attempt at each
+//! server. With three servers and a 10 s session timeout, it repeats in a *cycle* of four rounds:
 //!
 //! | round in the cycle | 0 (`BASE_ROUND`) | 1 (`DOUBLE_ROUND`) | 2 | 3 (`LONGEST_ROUND`) |
 //! |---|---|---|---|---|
@@ -49,9 +49,9 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn ordinary_attempt_timeout(&self, round: usize) -> Duration {
-        // Only a silent server gets more time. One that refused the last attempt may be restarting.
-        // When all its clients reconnect at once, it may leave an attempt unanswered. A new attempt
-        // then helps more than a longer wait.
+        // Only a silent server gets more time. A server that refused the last attempt may be
+        // restarting, and may miss an attempt when all its clients reconnect at once. Retrying then
+        // helps more than waiting longer.
         let round = if self.rotation.is_current_silent() { round } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), round)
     }
@@ -79,7 +79,7 @@ impl<T, W: Clone> Session<T, W> {
             let requested_timeout = self.config.session_timeout;
             return timing::link_timeout(&self.config, requested_timeout, servers, round);
         }
-        // A favoured server's share is half the timeout, enough for its double limit.
+        // A favoured server gets up to half the timeout, which covers its `DOUBLE_ROUND` limit.
         let share_of_round = after_expiry::attempt_timeout(negotiated_timeout, servers, is_favoured);
         share_of_round.min(self.ordinary_attempt_timeout(round))
     }
@@ -93,12 +93,12 @@ impl<T, W: Clone> Session<T, W> {
         position_in_round == favoured_position || is_only_silent_server
     }
 
-    /// Makes the next attempt a long one if the session's time ran out in the round that has just
-    /// ended, and all servers are silent. They may only be too slow for the short attempts so far.
+    /// Makes the next attempt a long one if the session timeout passed during the last round, and
+    /// all servers are silent. They may be alive, but too slow for the short attempts so far.
     pub(super) fn lengthen_attempt_if_time_ran_out(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
-        let ran_out_in_this_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
-        if ran_out_in_this_round && self.rotation.silent_count() == self.rotation.len() {
+        let ran_out_in_last_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
+        if ran_out_in_last_round && self.rotation.silent_count() == self.rotation.len() {
             self.skip_to_round(self.later_round_with_long_first_attempt());
         }
     }
@@ -107,7 +107,7 @@ impl<T, W: Clone> Session<T, W> {
     /// servers, it is favoured again from round 12 on, so after round 1 this returns 13.
     fn later_round_with_long_first_attempt(&self) -> usize {
         let servers = self.rotation.len();
-        // This runs between two dials, so there is no current one to subtract.
+        // No dial is in progress, so all of `dials_since_stable` have finished.
         let next_round = self.dials_since_stable as usize / servers;
         let first_server_favoured_from = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         // The longest limit would hold up the other servers, if there are any.

@@ -81,7 +81,7 @@ impl<T, W: Clone> Session<T, W> {
         self.backoff_in_round_of(self.rotation.len())
     }
 
-    /// Returns how long to wait before the next dial. `targets` counts servers or addresses.
+    /// Returns how long to wait before the next dial, if a round consists of `targets` dials.
     pub(super) fn backoff_in_round_of(&mut self, targets: usize) -> Duration {
         let mut delay = self.config.backoff.delay(self.dials_since_stable, targets, &mut self.rng);
         if self.closing.is_some() {
@@ -96,7 +96,8 @@ impl<T, W: Clone> Session<T, W> {
         let Some(identity) = &self.identity else { return delay };
         match self.time_left() {
             Some(time_left) => time_left.backoff(delay, round, &mut self.rng),
-            // Still hurry: a restarted ensemble keeps its sessions for one more timeout.
+            // The session timeout has passed. Keep the delay short anyway, because a restarted
+            // ensemble keeps its sessions for one more timeout.
             None => after_expiry::backoff(identity.timeout, delay, round, &mut self.rng),
         }
     }

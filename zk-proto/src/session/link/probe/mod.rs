@@ -8,7 +8,7 @@
 //! | the server is read-only | `IsReadOnly` | [`search`] for a writable one |
 //! | the server is not a preferred one | `LastZxid` | [`search`] for a preferred one |
 //! | a server keeps closing connections | `IsServing` | report its [`status`] |
-//! | all servers keep closing them | `LastZxid` | detect [`servers_behind`] the session |
+//! | all servers keep closing handshakes | `LastZxid` | detect [`servers_behind`] the session |
 //!
 //! A server closes a handshake without a response if it has no leader, or if it is *behind*: its
 //! last zxid is older than the session's. Only a probe tells these apart.
@@ -116,8 +116,8 @@ impl Probe {
         }
     }
 
-    /// Returns the result of a probe whose connection has closed early. For `IsServing`, that rules
-    /// out a missing leader, because a server without a leader still answers `srvr`.
+    /// Returns the result of a probe whose connection ended before a complete answer. If the server
+    /// had accepted it, the cause is not a missing leader: such a server still answers `srvr`.
     pub(crate) fn answer_on_close(&self) -> Answer {
         if self.question == Question::IsServing && self.stage != Stage::Dialing {
             Answer::ServerStatus(ServerStatus::Closed)
@@ -127,7 +127,7 @@ impl Probe {
     }
 }
 
-/// Reads the zxid from an answer to `srvr`. Waits for the mode, which follows it.
+/// Parses the zxid in an answer to `srvr`. Returns `None` until the later `Mode` line has arrived.
 fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
     const MAX_ANSWER_BYTES: usize = 64 * 1024;
     let text = core::str::from_utf8(input).unwrap_or_default();
@@ -155,11 +155,11 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn handle_probe_answer(&mut self, answer: Answer) {
         let Some(probe) = self.probe.take() else { return };
         self.record_server_status(&probe.server, answer);
-        // An `IsServing` probe is only for the `SessionReport`.
+        // An `IsServing` probe is purely diagnostic, so recording its answer is enough.
         if probe.question == Question::IsServing {
             return;
         }
-        // A probe can outlast the phase in which it began, so the current phase decides.
+        // The session may have connected or disconnected since the probe began.
         let is_connected = matches!(self.phase, Phase::Ready(_));
         let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
         match answer {

@@ -97,7 +97,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Moves to `server` as soon as no requests are in flight.
     pub(super) fn move_to_probed(&mut self, server: &Server) {
         self.rotation.override_next(server);
-        // `leave` only marks the link, and `leave_if_idle` drops it.
+        // Mark the connection for closing, and close it now if no request is in flight.
         self.leave();
         self.leave_if_idle();
     }

@@ -2,6 +2,9 @@
 //!
 //! Such servers close the handshake without a response, but so do servers without a quorum. If that
 //! persists, the client asks each server for its last zxid to tell the two apart.
+//!
+//! A [`Server`] value is a dial *target*: a host name and port, and which address of that name to
+//! try first. If the server list (`rotation`) has only one name, each address counts as a server.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -24,8 +27,8 @@ pub(in crate::session) struct ClosedHandshakes {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Counts a handshake that `server` has closed, and probes the server if that is due.
-    pub(in crate::session) fn record_closed_handshake(&mut self, server: Server) {
+    /// Counts a closed handshake, and probes `target` if handshakes keep being closed.
+    pub(in crate::session) fn record_closed_handshake(&mut self, target: Server) {
         // No server can be behind a session that has seen no transaction.
         if self.last_zxid.0 <= 0 {
             return;
@@ -37,25 +40,24 @@ impl<T, W: Clone> Session<T, W> {
         closed.count += 1;
 
         let rounds = closed.count as usize / self.rotation.len();
-        // One host name can stand for several servers. So compare the name and port, and also the
-        // index of the address that was dialled.
-        let address_count = self.rotation.servers_per_name();
-        let is_same_address = |other: &Server| {
-            other.same_place(&server) && other.first_address(address_count) == server.first_address(address_count)
+        let servers_per_name = self.rotation.servers_per_name();
+        let is_same_server = |other: &Server| {
+            let is_same_host_and_port = other.same_place(&target);
+            is_same_host_and_port && other.first_address(servers_per_name) == target.first_address(servers_per_name)
         };
-        let is_known_behind = closed.behind.iter().any(is_same_address);
+        let is_known_behind = closed.behind.iter().any(is_same_server);
         let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
         if rounds >= MIN_ROUNDS && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
-            self.start_probe(server, Question::LastZxid);
+            self.start_probe(target, Question::LastZxid);
         }
     }
 
-    /// Records a probe's answer that `server` is behind, and ends the session if all servers are.
-    pub(super) fn handle_server_behind(&mut self, server: Server) {
+    /// Records a probe's answer that `target` is behind, and ends the session if all servers are.
+    pub(super) fn handle_server_behind(&mut self, target: Server) {
         let Some(closed) = &mut self.closed_handshakes else { return };
-        closed.behind.push(server);
-        let all_addresses = self.rotation.len() * self.rotation.servers_per_name();
-        if closed.behind.len() >= all_addresses {
+        closed.behind.push(target);
+        let server_count = self.rotation.len() * self.rotation.servers_per_name();
+        if closed.behind.len() >= server_count {
             self.end(End::Rejected);
         }
     }

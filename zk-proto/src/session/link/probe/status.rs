@@ -37,7 +37,7 @@ impl<T, W: Clone> Session<T, W> {
         let rounds = self.dials_since_stable as usize / servers;
         // No server can be behind a session that has seen no transaction.
         let has_seen_transaction = self.last_zxid.0 > 0;
-        has_seen_transaction && !have_all_closed && rounds > 2 && rounds.is_power_of_two()
+        has_seen_transaction && !have_all_closed && rounds >= 4 && rounds.is_power_of_two()
     }
 
     /// Records the answer to any kind of probe for the `SessionReport`.
@@ -51,7 +51,7 @@ impl<T, W: Clone> Session<T, W> {
             // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
-        // One answer is enough, so give up the remaining probes. Rechecks may still follow.
+        // One answer is enough, so mark the probes as used up. Rechecks may still follow.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }
