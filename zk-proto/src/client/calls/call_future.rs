@@ -138,8 +138,7 @@ impl<R: Request, T> Unsent<'_, R, T> {
         match queued {
             Ok(QueuedIn::SendQueue(key)) => Poll::Ready(Ok(self.call.pending_response(key))),
             Ok(QueuedIn::WaitQueue(ticket)) => self.wait_for_room(ticket, cx),
-            Err(refusal) if self.must_yield_before(&refusal) => {
-                // Fail at the next poll.
+            Err(refusal) if self.must_yield_before_failing(&refusal) => {
                 cx.waker().wake_by_ref();
                 Poll::Ready(Ok(self.call.failed_response(refusal.into())))
             }
@@ -152,6 +151,7 @@ impl<R: Request, T> Unsent<'_, R, T> {
     fn try_submit(&self, state: &mut ClientState, wakes: &mut DeferredWakes) -> Result<Key, SubmitErrorKind> {
         let turn = match &self.place {
             Some(place) => state.wait_queue.turn(place.ticket),
+            // A lock holder's check of its node may overtake waiting callers.
             None if state.wait_queue.is_empty() || self.call.client().priority == Priority::LockHolder => Turn::Now,
             None => Turn::Later,
         };
@@ -179,12 +179,13 @@ impl<R: Request, T> Unsent<'_, R, T> {
         self.poll_submit(cx)
     }
 
-    /// A program's call that is bound to an ended session fails at the next poll, not at once.
-    /// Otherwise a retry loop around it would never yield, and a lock guard's `run` could not
-    /// cancel that loop when the lock is lost.
-    fn must_yield_before(&self, refusal: &SubmitErrorKind) -> bool {
+    /// Returns whether to delay the error by one poll. That applies to a user's call (not a
+    /// recipe's) that is bound to an ended session. Every retry of such a call fails at once, so a
+    /// retry loop would never yield, and could not be cancelled when its lock is lost.
+    fn must_yield_before_failing(&self, refusal: &SubmitErrorKind) -> bool {
         let options = &self.call.options;
         let has_session_ended = matches!(refusal, SubmitErrorKind::Ended(_) | SubmitErrorKind::SessionChanged);
-        has_session_ended && options.bound_session.is_some() && options.write_kind == WriteKind::Program
+        let is_user_call = options.write_kind == WriteKind::Program;
+        has_session_ended && options.bound_session.is_some() && is_user_call
     }
 }

@@ -70,7 +70,6 @@ mod on {
             }
         }
 
-        /// Ends the span.
         pub(in crate::client) fn end<T>(&mut self, result: &Result<T, Error>) {
             if let (Some(traced), Err(error)) = (self.0.take(), result) {
                 traced.fail(error);
@@ -94,7 +93,8 @@ mod on {
     }
 
     impl Traced {
-        /// Records the error in the span, without its paths, and emits the event of a recipe.
+        /// Records the error in the span, without paths. For a recipe's request, also logs an
+        /// event.
         fn fail(self, error: &Error) {
             match (error.code(), error) {
                 (Some(code), _) => self.span.record("error", field::display(code)),
@@ -107,9 +107,9 @@ mod on {
             let Some(context) = self.context else { return };
             let CallError { operation, path, root, error, .. } = context.into_call_error(error.clone());
             let path = path.as_deref().map(|path| field::debug(root.to_server(path)));
-            // Warn only of a refusal in a call that the user awaits. Other errors, such as missing
-            // nodes and conflicts, are routine for recipes. A background task (`RecipeTask`) keeps
-            // retrying after a refusal, and reports it itself.
+            // Missing nodes and conflicts are routine for recipes, so only a refusal is a warning.
+            // A background task (`RecipeTask`) gets none here, because it retries and reports the
+            // refusal itself.
             if self.caller == Caller::Recipe && is_refusal(&error) {
                 warn!(target: RECIPES, %operation, path, %error, "request refused");
             } else {

@@ -9,8 +9,8 @@ use crate::{Instant, Server};
 const MAX_SILENT: usize = 16;
 const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// Orders the addresses so that each attempt, as counted by `server`, begins with the next one.
-/// Sorts them first, because DNS may return them in a different order each time.
+/// Rotates the addresses by one more place for each attempt to connect to `server`. Sorts them
+/// first, because DNS may return them in a different order each time.
 pub(crate) fn rotate_for_attempt(addresses: &mut [SocketAddr], server: &Server) {
     addresses.sort_unstable();
     addresses.rotate_left(server.first_address(addresses.len()));

@@ -26,9 +26,9 @@ use crate::{Instant, LinkId, Machine, Server, Transmit, client::Io};
 const MAX_READS_PER_TURN: usize = 8;
 const MAX_WRITES_PER_TURN: usize = 8;
 
-/// A read of this size probably contains several replies, so the driver yields to their callers:
-/// see `should_yield`. It does not yield for a single reply, because a multi-threaded runtime takes
-/// longer to resume a yielded task than the caller takes to wake it.
+/// A read of this size probably contains several replies, so the driver yields to their callers
+/// (`should_yield`). After a single reply, it is faster to sleep and be woken by the caller's next
+/// request, because a multi-threaded runtime is slow to resume a task that has yielded.
 const LARGE_READ_BYTES: usize = 1024;
 
 const MAX_CHUNKS_PER_WRITE: usize = 32;
@@ -84,7 +84,6 @@ pub(super) enum DialOutcome<S> {
 }
 
 impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S, F> {
-    /// Polls the dial, if there is one.
     #[cold]
     pub(super) fn poll_dial(
         &mut self,

@@ -34,8 +34,7 @@ pub(super) struct Connections<D: Dialer> {
 
 #[derive(Default)]
 pub(super) struct LookupProgress {
-    /// Whether the driver should poll again at once.
-    pub(super) is_busy: bool,
+    pub(super) needs_another_poll: bool,
     /// When a dial stops waiting for its lookup, and uses the addresses found earlier.
     pub(super) deadline: Option<Instant>,
 }
@@ -60,7 +59,6 @@ impl<D: Dialer> Connections<D> {
         self.probe.as_ref().map(|probe| probe.id)
     }
 
-    /// Polls the lookups of names and services.
     #[inline]
     pub(super) fn poll_lookups(
         &mut self,
@@ -74,13 +72,13 @@ impl<D: Dialer> Connections<D> {
             LookupProgress::default()
         };
         if self.service.is_some() {
-            progress.is_busy |= self.poll_service(machine, cx, now);
+            progress.needs_another_poll |= self.poll_service(machine, cx, now);
         }
         progress
     }
 
     pub(super) fn srv_refresh_at(&self) -> Option<Instant> {
-        self.service.as_ref()?.due()
+        self.service.as_ref()?.next_lookup_at()
     }
 
     /// Closes connections that the machine no longer wants, and begins to open those that it wants.
@@ -138,7 +136,7 @@ impl<D: Dialer> Connections<D> {
     }
 
     fn close_link(&mut self, now: Instant) {
-        // The next dial is to begin with the addresses that this one did not get to.
+        // If a dial is in progress, record its silent addresses, so the next dial tries them last.
         if let Some(Connection { stage: Stage::Dialing { order, .. }, .. }) = &self.link {
             self.silent_addresses.insert_abandoned_dial(order, now);
         }
@@ -177,7 +175,7 @@ impl<D: Dialer> Connections<D> {
     /// again from time to time. Returns whether there is more to do.
     fn poll_service(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> bool {
         let Some(service) = &mut self.service else { return false };
-        if service.due().is_some_and(|due| due <= now) {
+        if service.next_lookup_at().is_some_and(|due| due <= now) {
             let Some(server) = machine.service() else {
                 // The program has replaced the service with a fixed server list.
                 self.service = None;
@@ -188,7 +186,7 @@ impl<D: Dialer> Connections<D> {
         match service.poll(cx, now) {
             Poll::Pending => return false,
             Poll::Ready(Ok(servers)) => machine.handle_servers(servers, now),
-            // Unless a link waits for the answer, the servers found earlier will do.
+            // Only a link that waits for this lookup fails. Otherwise the old server list stays.
             Poll::Ready(Err(error)) => {
                 if let Some(link) = self.link.as_mut().filter(|link| link.waits_for_service()) {
                     link.fail(machine, &DialError::Resolve(error), now);
@@ -208,7 +206,7 @@ impl<D: Dialer> Connections<D> {
     ) -> LookupProgress {
         self.dns_cache.poll(cx, now);
         let mut progress = LookupProgress::default();
-        let probe = self.probe_id();
+        let probe_id = self.probe_id();
         for connection in self.link.iter_mut().chain(self.probe.as_deref_mut()) {
             let Stage::Resolving(server) = &connection.stage else { continue };
             let result = match self.dns_cache.take(server, now) {
@@ -223,11 +221,10 @@ impl<D: Dialer> Connections<D> {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
                 Ok(Resolved { mut addresses, error }) => {
-                    // Each attempt at a server begins with its next address.
                     rotate_for_attempt(&mut addresses, server);
                     // A probe looks for a server that has come back, so it does not avoid silent
                     // addresses.
-                    if Some(connection.id) != probe {
+                    if Some(connection.id) != probe_id {
                         self.silent_addresses.sort(&mut addresses, now);
                     }
                     machine.handle_stage(connection.id, ReportedStage::Connect { addresses: addresses.len() }, now);
@@ -239,7 +236,7 @@ impl<D: Dialer> Connections<D> {
                 }
                 Err(error) => connection.fail(machine, &DialError::Resolve(error), now),
             }
-            progress.is_busy = true;
+            progress.needs_another_poll = true;
         }
         progress
     }

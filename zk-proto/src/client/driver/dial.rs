@@ -42,7 +42,6 @@ pub(super) async fn look_up<I: Io>(io: &I, server: &Server) -> io::Result<Vec<So
     io.resolve(&server.host, server.port).await
 }
 
-/// Opens a connection to a server that has these addresses.
 pub(super) async fn open<I: Io>(
     io: &I,
     server: &Server,
@@ -149,7 +148,6 @@ pub enum DialError {
     ByName(io::Error),
 }
 
-/// Formats each address with its error.
 struct Reasons<'a>(&'a [(SocketAddr, io::Error)]);
 
 impl fmt::Display for Reasons<'_> {

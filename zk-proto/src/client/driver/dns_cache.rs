@@ -1,10 +1,11 @@
 //! Caches the DNS lookups of host names between dials (attempts to connect).
 //!
-//! A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
-//! name server would be asked again and again, and its answers never used. While a name server is
-//! slow or fails, dials use the addresses found earlier, if there are any. By now, an old address
-//! may belong to another ensemble, and a new session would silently start there. So old addresses
-//! are forgotten before a dial for a new session, and when the name no longer exists.
+//! A lookup keeps running if its dial is abandoned, and the next dial uses the answer. Otherwise
+//! every answer from a slow name server would arrive too late.
+//!
+//! While a name server is slow or fails, dials fall back to the addresses found earlier. An old
+//! address may now belong to another ensemble, where a new session would silently start. So the
+//! cache forgets old addresses before a dial for a new session, and when the name no longer exists.
 
 use core::{
     future::Future,
@@ -115,7 +116,6 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
         self.entries.len() - 1
     }
 
-    /// Polls the lookups in progress.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) {
         self.is_busy = false;
         for entry in &mut self.entries {
@@ -156,8 +156,8 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
                 Ok(Resolved { addresses: entry.last_addresses.clone(), error: None })
             }
             None => {
-                // The dial must be polled again, even if no lookup is in progress because another
-                // dial has taken the answer.
+                // Stay busy, so that the driver calls `take` again. This matters if another dial
+                // has consumed the answer, because no lookup is running then.
                 self.is_busy = true;
                 return LookupStatus::Pending { fallback_at: has_fallback.then_some(entry.fallback_at) };
             }

@@ -35,8 +35,8 @@ const MAX_CLOCK_READ_GAP: Duration = Duration::from_millis(100);
 /// how it ended.
 ///
 /// The machine is a [`Driver`](super::Driver), or your own machine around a
-/// [`Session`](crate::Session). It handles its own events, because nothing else can reach them
-/// while it is driven. Dropping the future closes the connection and leaves the session to expire.
+/// [`Session`](crate::Session). The machine must handle the session's events itself, because the
+/// future owns it. Dropping the future closes the connection and leaves the session to expire.
 #[expect(
     clippy::manual_async_fn,
     reason = "the future of an async fn stores its arguments twice, and a process may run a thousand drivers"
@@ -81,9 +81,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, 
         for _ in 0..MAX_TURNS_PER_POLL {
             let now = this.io.now();
             let lookups = this.connections.poll_lookups(this.machine, cx, now);
-            // Whether the loop must take another turn without waiting.
-            let mut is_busy = lookups.is_busy;
-            is_busy |= this.receive(cx, now);
+            let mut needs_another_turn = lookups.needs_another_poll;
+            needs_another_turn |= this.receive(cx, now);
 
             // Callers that just got a reply usually send another request. Yield once, so that they
             // run before the write: one turn then sends all their requests, and none of them has to
@@ -96,21 +95,23 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for EventLoop<'_, 
             // Close the connections that the machine no longer wants, start new ones, and write.
             let on_new_link = |machine: &mut M| pass_wall_clock(machine, this.io, now);
             match this.connections.reconcile(this.machine, now, on_new_link) {
-                Ok(has_changed) => is_busy |= has_changed,
+                Ok(has_changed) => needs_another_turn |= has_changed,
                 Err(end) => return Poll::Ready(end),
             }
-            is_busy |= this.send(cx, now);
+            needs_another_turn |= this.send(cx, now);
 
             let deadline = this.machine.poll_timeout();
             if deadline.is_some_and(|deadline| deadline <= now) {
                 this.handle_timeout(now);
-                is_busy = true;
+                needs_another_turn = true;
             }
 
-            // A request that another thread submitted after `poll_timeout` makes this turn busy.
-            is_busy |= this.machine.poll_work(cx, now).is_ready();
+            // If another thread has submitted a request since `poll_timeout`, `poll_work` is ready.
+            needs_another_turn |= this.machine.poll_work(cx, now).is_ready();
             let srv_refresh = this.connections.srv_refresh_at();
-            if !is_busy && this.poll_timer(earliest([deadline, lookups.deadline, srv_refresh]), cx).is_pending() {
+            if !needs_another_turn
+                && this.poll_timer(earliest([deadline, lookups.deadline, srv_refresh]), cx).is_pending()
+            {
                 return Poll::Pending;
             }
         }
@@ -127,21 +128,21 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> EventLoop<'_, M, I, D> {
     #[inline]
     fn receive(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
-        let mut is_busy = false;
+        let mut needs_another_turn = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
-            is_busy |= connection.receive(self.machine, self.io, silent_addresses, cx, now);
+            needs_another_turn |= connection.receive(self.machine, self.io, silent_addresses, cx, now);
         }
-        is_busy
+        needs_another_turn
     }
 
     #[inline]
     fn send(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let Connections { link, probe, .. } = &mut self.connections;
-        let mut is_busy = false;
+        let mut needs_another_turn = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
-            is_busy |= connection.send(self.machine, self.io, cx, now);
+            needs_another_turn |= connection.send(self.machine, self.io, cx, now);
         }
-        is_busy
+        needs_another_turn
     }
 
     /// Runs the machine's timers, and shrinks the read buffer of an idle connection.
@@ -165,9 +166,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> EventLoop<'_, M, I, D> {
         }
     }
 
-    /// Waits for the machine's deadline, or for a somewhat earlier time: the deadline of a busy
-    /// session moves with every request, and setting the timer each time would cost more than a
-    /// needless turn now and then.
+    /// Waits for `deadline`, but never postpones a running timer. A busy session's deadline moves
+    /// with every request, and resetting the timer each time costs more than an early wake-up.
     fn poll_timer(&mut self, deadline: Option<Instant>, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(deadline) = deadline {
             self.timer_deadline = Some(self.timer_deadline.map_or(deadline, |current| current.min(deadline)));

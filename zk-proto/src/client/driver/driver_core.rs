@@ -18,7 +18,7 @@ use crate::{
     system,
 };
 
-/// What a `Driver` wraps in its TLS layer. `Driver` documents the methods that it forwards.
+/// A `Driver` without its TLS layer.
 pub(crate) struct DriverCore {
     shared: Arc<Shared>,
     tasks: Tasks,
@@ -38,16 +38,17 @@ impl DriverCore {
     #[inline(always)]
     fn update<T>(&mut self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
         let Self { shared, wakes, waker, .. } = self;
-        let (result, has_ended_with_tasks) = {
+        let (result, must_drop_tasks) = {
             let mut state = shared.lock();
             // The loop is awake, so callers need not wake it.
             state.reclaim_driver_waker(waker, wakes);
             let result = work(&mut state, wakes);
             state.distribute_events(wakes);
-            (result, state.permanent_end().is_some() && !state.task_queue.is_empty())
+            let has_client_ended = state.permanent_end().is_some();
+            (result, has_client_ended && !state.task_queue.is_empty())
         };
         wakes.deliver();
-        if has_ended_with_tasks {
+        if must_drop_tasks {
             self.drop_tasks();
         }
         result
@@ -71,8 +72,8 @@ impl DriverCore {
         });
     }
 
-    /// Drops the background tasks of a client that has ended. That is how the handles of recipes
-    /// learn of the end. This cannot be left to a later poll, because a loop may keep a finished
+    /// Drops the background tasks of a client that has ended, so that the recipes that wait for
+    /// them notice the end. This cannot wait for a later poll, because a loop may keep a finished
     /// driver and never poll it again.
     #[cold]
     fn drop_tasks(&mut self) {
@@ -82,7 +83,7 @@ impl DriverCore {
         self.tasks = Tasks::default();
     }
 
-    /// Stores the time of the runtime's clock of type `T` that corresponds to `Instant::ORIGIN`.
+    /// Stores the time that a runtime's clock showed at `Instant::ORIGIN`, one per time type `T`.
     pub(crate) fn set_origin<T: Copy + Send + Sync + 'static>(&self, origin: T) {
         let clock_origins = &mut self.shared.lock().clock_origins;
         clock_origins.retain(|known| !known.is::<T>());

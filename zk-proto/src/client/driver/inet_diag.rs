@@ -59,7 +59,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     out.extend((length as u32).to_ne_bytes());
     out.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     out.extend(NLM_F_REQUEST.to_ne_bytes());
-    // The number of the request and the sender's id, which nothing needs here.
+    // `nlmsg_seq` and `nlmsg_pid`, which are not needed here.
     out.extend([0; 8]);
     // `inet_diag_req_v2` begins here: family, protocol, a bit mask of wanted attributes, padding.
     out.extend([family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0]);

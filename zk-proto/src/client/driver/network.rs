@@ -22,8 +22,8 @@ use super::{
 use crate::{Instant, Next, Server, Servers, client::adapter::no_service_lookup, session::earliest};
 
 /// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must time out first: an address that timed out is then remembered and dialled last, but
-/// one whose `connect` failed is not.
+/// machine must give up first, because only then is the unresponsive address recorded, so that
+/// later dials try it last. An error from `connect` records nothing.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -84,7 +84,7 @@ impl<N: Network> Dialer for NetworkDialer<N> {
     }
 }
 
-/// Stands in for a runtime's timers: the dial futures read the loop's time here, and leave their
+/// Stands in for a runtime's timers: the dial futures read the loop's time here, and record their
 /// next deadline.
 #[derive(Clone, Default)]
 pub(super) struct Clock(Arc<Mutex<Times>>);

@@ -52,7 +52,7 @@ impl<N: Network> PumpDialer<N> {
         }
         has_work |= self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
-        has_work |= lookups.is_busy;
+        has_work |= lookups.needs_another_poll;
         has_work |= self.poll_dials(pump, machine, now, prepare);
 
         match next {
@@ -87,7 +87,7 @@ impl<N: Network> PumpDialer<N> {
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }
 
-    /// Addresses that were silent are dialled last. Input on a connection clears that mark.
+    /// Records that a connection's server has answered, so its address is no longer dialled last.
     fn mark_address_answered(&mut self, answered: LinkId) {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.id == answered) {

@@ -59,7 +59,7 @@ impl ReadBufferSizer {
     /// Adapts the target after a read of `count` bytes into `room` bytes of capacity.
     #[inline]
     pub(super) fn record_read(&mut self, count: usize, room: usize) {
-        // One heartbeat reply is below this limit, and two are above it.
+        // The limit of 32 bytes admits one heartbeat reply (20 bytes), but not two.
         let may_be_heartbeat = count < Self::IDLE_ROOM / 2;
         if !may_be_heartbeat {
             self.is_quiet = false;

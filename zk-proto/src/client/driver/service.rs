@@ -12,10 +12,10 @@ use std::io;
 use crate::{Instant, Server, Servers, client::Io};
 
 /// How often the records are looked up again, as by ZooKeeper's own client.
-const REFRESH: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How old the records may be when a server is dialled. The servers may all have been replaced.
-const REFRESH_FOR_DIAL: Duration = Duration::from_secs(2);
+/// A dial refreshes records of this age, because the listed servers may all have been replaced.
+const MAX_AGE_AT_DIAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn look_up_service<I: Io>(io: &I, service: &Server) -> io::Result<Servers> {
     listed_servers(io.resolve_service(&service.host).await?)
@@ -32,13 +32,12 @@ pub(super) fn listed_servers(servers: Vec<Server>) -> io::Result<Servers> {
 pub(super) struct Service<F> {
     service: Server,
     lookup: Option<F>,
-    /// When the records are to be looked up again.
-    due: Instant,
+    next_lookup_at: Instant,
 }
 
 impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
     pub(super) fn new(service: &Server) -> Self {
-        Self { service: service.clone(), lookup: None, due: Instant::ORIGIN }
+        Self { service: service.clone(), lookup: None, next_lookup_at: Instant::ORIGIN }
     }
 
     /// Begins a lookup, unless one for the same service is in progress.
@@ -54,25 +53,27 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
 
     /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
-        // This is `last_lookup + REFRESH_FOR_DIAL <= now`, because `due = last_lookup + REFRESH`.
-        let are_records_too_old = self.due <= now + (REFRESH - REFRESH_FOR_DIAL);
+        // Equivalent to `last_lookup + MAX_AGE_AT_DIAL <= now`, because the next lookup is due
+        // `REFRESH_INTERVAL` after the last one.
+        let are_records_too_old = self.next_lookup_at <= now + (REFRESH_INTERVAL - MAX_AGE_AT_DIAL);
         if are_records_too_old {
-            self.due = now;
+            self.next_lookup_at = now;
         }
     }
 
-    /// Returns when it is time for another lookup. `None` while one is in progress.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.lookup.is_none().then_some(self.due)
+    /// Returns `None` while a lookup is in progress.
+    pub(super) fn next_lookup_at(&self) -> Option<Instant> {
+        self.lookup.is_none().then_some(self.next_lookup_at)
     }
 
-    /// Without a lookup, registers no waker: the caller waits for [`due`](Self::due) instead.
+    /// Polls the running lookup. If there is none, returns `Pending` without registering a waker:
+    /// the caller sets a timer for `next_lookup_at`.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<io::Result<Servers>> {
         let Some(lookup) = &mut self.lookup else { return Poll::Pending };
         let polled = Pin::new(lookup).poll(cx);
         if polled.is_ready() {
             self.lookup = None;
-            self.due = now + REFRESH;
+            self.next_lookup_at = now + REFRESH_INTERVAL;
         }
         polled
     }

@@ -40,7 +40,8 @@ pub(super) struct StoredKey {
 impl Contents {
     /// Returns the trusted certificates, at least one.
     pub(super) fn into_roots(self) -> Result<Vec<CertificateDer<'static>>, Failure> {
-        // In a store without keys, trust all certificates: `openssl pkcs12 -nokeys` marks none.
+        // In a store without keys, trust all certificates, because `openssl pkcs12 -nokeys` marks
+        // none as trusted.
         let trusted = self.certificates.into_iter().filter(|stored| stored.is_trusted || self.keys.is_empty());
         let roots: Vec<_> = trusted.map(|stored| stored.der).collect();
         if roots.is_empty() { Err(Failure::NoRoots) } else { Ok(roots) }

@@ -11,7 +11,7 @@ use super::failure::Failure;
 const MAX_DEPTH: usize = 32;
 
 /// The most values in a set. The sets of a store are the few attributes of an entry.
-const MAX_SET: usize = 32;
+const MAX_SET_LEN: usize = 32;
 
 /// Decodes the first value, and ignores what follows it.
 pub(super) fn decode<'a, T: Choice<'a> + DecodeValue<'a>>(bytes: &'a [u8]) -> Result<T, Failure> {
@@ -20,7 +20,7 @@ pub(super) fn decode<'a, T: Choice<'a> + DecodeValue<'a>>(bytes: &'a [u8]) -> Re
     Ok(value.decode_as()?)
 }
 
-/// Checks recursively that each claimed length is present, and enforces `MAX_DEPTH` and `MAX_SET`.
+/// Checks that no nested value claims more bytes than exist, and enforces the two limits above.
 fn check_limits(value: AnyRef<'_>, depth: usize) -> Result<(), Failure> {
     if !value.tag().is_constructed() {
         return Ok(());
@@ -29,7 +29,7 @@ fn check_limits(value: AnyRef<'_>, depth: usize) -> Result<(), Failure> {
     let mut count = 0;
     while !parts.is_finished() {
         count += 1;
-        if depth == MAX_DEPTH || (value.tag() == Tag::Set && count > MAX_SET) {
+        if depth == MAX_DEPTH || (value.tag() == Tag::Set && count > MAX_SET_LEN) {
             return Err(Failure::Damaged);
         }
         check_limits(parts.decode()?, depth + 1)?;

@@ -1,7 +1,7 @@
 //! Java's own format, JKS. OpenJDK's `JavaKeyStore` and `KeyProtector` define it.
 //!
-//! A header is followed by the entries, and by a SHA-1 hash of the password and all of that.
-//! Numbers are big-endian. Only private keys are encrypted.
+//! A store has a header, the entries, and a SHA-1 hash of the password, header and entries. Numbers
+//! are big-endian. Only private keys are encrypted.
 //!
 //! The crate `jks` is not used, because it allocates by the counts that a file claims, so a damaged
 //! store aborts the process.

@@ -256,7 +256,7 @@ impl Password {
     /// key.
     pub(super) fn load_into(&self, files: &mut LoadedFiles) -> Result<(), String> {
         let Self::File(file) = self else { return Ok(()) };
-        // `load` has no other error. Leave out its path, which may be the password.
+        // `load` fails only with `Unreadable`. Omit the path, which may be a misplaced password.
         if let Err(TlsError::Unreadable { error, .. }) = files.load(file, MAX_PASSWORD_BYTES) {
             return Err(format!("cannot read its password file: {error}"));
         }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn modes_combine_in_any_order_or_not_at_all() {
+fn combining_create_modes_is_commutative() {
     use CreateMode::*;
     struct Case {
         mode: CreateMode,

@@ -81,12 +81,12 @@ fn known_addresses_are_used_while_a_lookup_hangs() {
     assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
     // No dial is waiting any more, so only the lookup can keep the cache busy after this poll.
     poll(&mut cache, fallback_at);
-    assert!(cache.is_busy(), "the lookup goes on");
+    assert!(cache.is_busy(), "the lookup should still be running");
 
     // A name that was never resolved has no fallback, however long the dial waits.
     let other = Server::new("other", 1);
     cache.look_up(&other, at(5), never);
-    assert_eq!(try_take(&mut cache, &other, at(50)), Err(None), "nothing is known");
+    assert_eq!(try_take(&mut cache, &other, at(50)), Err(None), "expected no fallback");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn two_dials_of_one_server_share_an_answer() {
     // The first dial has consumed the answer, so the second waits to get it as the fallback.
     let fallback_at = at(0) + LOOKUP_HEAD_START;
     assert_eq!(try_take(&mut cache, &server, at(0)), Err(Some(fallback_at)));
-    assert!(cache.is_busy(), "the other dial waits");
+    assert!(cache.is_busy(), "the second dial should be waiting");
     assert_eq!(try_take(&mut cache, &server, fallback_at), Ok(vec![address(1)]));
 }
 

@@ -21,7 +21,7 @@ fn the_kernel_tells_how_many_bytes_the_other_end_has_acknowledged() {
         let _peer = listener.accept().unwrap();
 
         stream.write_all(b"heartbeat").unwrap();
-        // An acknowledgement may wait for some milliseconds.
+        // Spin until the ACK arrives, which TCP may delay by some milliseconds.
         while ask(&stream).unwrap().unacknowledged > 0 {}
         assert!(ask(&stream).unwrap().last_acknowledged < Duration::from_secs(60));
 

@@ -75,17 +75,17 @@ fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
 }
 
 #[test]
-fn the_beginning_of_a_large_frame_stays_where_it_is() {
+fn a_partly_read_large_frame_is_not_copied() {
     let mut sizer = ReadBufferSizer { target_room: ReadBufferSizer::MAX_ROOM, ..ReadBufferSizer::default() };
     // The session has reserved room for a whole frame, and all but 1,000 bytes have arrived.
     let mut input = BytesMut::with_capacity(1_000_000);
     input.resize(999_000, 0);
-    let place = input.as_ptr();
+    let address = input.as_ptr();
 
     let room = sizer.make_room(&mut input);
 
     // The room is far below the target, but enough for the frame. Making more could copy 999 kB.
-    assert_eq!((room, input.as_ptr()), (1_000, place));
+    assert_eq!((room, input.as_ptr()), (1_000, address));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn memory_for_large_frames_is_kept_until_reads_become_small() {
 }
 
 #[test]
-fn there_is_always_room() {
+fn a_full_buffer_gets_more_room() {
     let mut input = BytesMut::with_capacity(100_000);
     input.resize(100_000, 0);
 

@@ -1,9 +1,9 @@
 //! Schedules the background clean-up after a write whose reply was lost.
 //!
-//! Suppose that the client sends `create /a` to a stalled server, reconnects to another, and finds
-//! `/a` missing. The first server may then recover and deliver the create: the write *lands late*.
-//! This happens only if the client has also tried to reconnect to the first server, and got no
-//! answer. When that server delivers the handshake, the session moves back to it.
+//! Suppose that the client sends `create /a` to a stalled server, and then tries in vain to
+//! reconnect to it. The client resumes its session on another server, and finds `/a` missing. When
+//! the first server recovers, it processes the old handshake, which moves the session back to it.
+//! The leader then accepts the old create: the write *lands late*.
 //!
 //! So a task looks for `/a` periodically, to delete it. No caller waits for the task, so it can
 //! allow for a long stall (40 s by default). [`late_nodes`](crate::recipes::support::late_nodes)

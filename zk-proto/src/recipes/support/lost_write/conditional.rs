@@ -52,7 +52,7 @@ enum Undecided {
 /// Sends a conditional write, and resends it while a lost copy may still arrive.
 ///
 /// * `send` sends one copy. It returns [`WriteAttempt::Unknown`] if it gets no reply. It returns
-///   `NotApplied` if that copy may be sent again, for example after a back-off for throttling.
+///   `NotApplied` after a temporary failure, such as throttling.
 /// * `check` reads the nodes after a `sync`. Its `NotApplied` means only "not so far".
 ///
 /// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
@@ -80,7 +80,8 @@ where
             (Transmission::First, reply) => return reply,
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
-                // The lost copy can still succeed, so resend.
+                // The resend has failed temporarily, and the lost copy can still succeed: try
+                // again.
                 Ok(WriteAttempt::NotApplied) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
                 // A timeout or error of the resend says nothing about the lost copy.
@@ -104,15 +105,15 @@ where
         }
         let is_same_session = session.is_some() && client.session() == session;
         if is_same_session && !tracker.may_be_late(client) {
-            // Neither case at the top of this file applies, so the check is final.
+            // No stalled server or old session can deliver the lost copy, so the check is final.
             return Ok(WriteAttempt::NotApplied);
         }
         transmission = Transmission::Resend;
     }
 }
 
-/// Returns whether a server may have stalled, and its time to deliver the lost copy is not over.
-/// `may_be_late` asks only the first of these.
+/// Returns whether a stalled server can still deliver the lost copy. Unlike `may_be_late`, this
+/// becomes false once the longest expected stall is over.
 fn can_still_land(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 use crate::client::Error;
 
-/// How many connections one write may lose before the client stops resending it.
+/// The client stops resending a write that may have caused this many disconnects.
 ///
 /// By then the write is probably the cause. The session sends the last attempt alone, so that no
 /// other write can be the cause.

@@ -76,7 +76,7 @@ pub(crate) use wait::WriteSequence;
 /// Runs `send`, and passes its output to `handle_result`, which has to deal with a late copy.
 ///
 /// `handle_result` gets errors too, so a `?` in `send` cannot skip it. Only dropping the future
-/// does. The tracker covers every request that either of them makes.
+/// does. The tracker covers the requests of both closures.
 pub(crate) async fn with_late_write_tracker<S: IntoFuture, R: Future>(
     client: &Client,
     send: impl FnOnce() -> S,
@@ -107,9 +107,8 @@ where
     S: Future<Output = Result<T, Error>>,
     C: Future<Output = Verdict<T>>,
 {
-    // `send` runs first. `judge` then gets its result, even an error.
-    let judge = |tracker, result| check_if_unknown(client, tracker, result, check);
-    with_late_write_tracker(client, send, judge).await
+    let handle_result = |tracker, result| check_if_unknown(client, tracker, result, check);
+    with_late_write_tracker(client, send, handle_result).await
 }
 
 async fn check_if_unknown<T, C: Future<Output = Verdict<T>>>(

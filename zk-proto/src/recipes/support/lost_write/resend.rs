@@ -25,8 +25,8 @@ impl LateWriteTracker {
     /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
     /// * `resend` sends the same transaction again. It is only called if the lost one may be late.
     /// * `prepare_resend` gets the error of a failed resend, and removes its cause, such as a
-    ///   missing parent. It returns true to resend, and false if the cause is permanent: the lost
-    ///   transaction must then fail too.
+    ///   missing parent. It returns true to resend. It returns false if the cause is permanent, so
+    ///   that the server would reject the lost transaction too.
     ///
     /// # Errors
     ///
@@ -93,7 +93,7 @@ impl LateWriteTracker {
                 Ok(()) => return Ok(Verdict::Applied(())),
                 // Either the lost delete or another client has just deleted the node.
                 Err(Error::Server(ErrorCode::NoNode)) => return Ok(Verdict::Unknown),
-                // The node has changed, so the lost delete must fail too.
+                // The node has changed, so the lost delete would fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
                 // The server has refused the resend, but the lost delete may land late.
                 Err(error) if error.code().is_some() && self.may_be_late(client) => return Ok(Verdict::Unknown),

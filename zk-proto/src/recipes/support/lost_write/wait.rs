@@ -1,4 +1,4 @@
-//! Waits until a stalled server can no longer deliver a write whose reply was lost.
+//! Waits out a server's stall, during which the server may deliver a write whose reply was lost.
 //!
 //! Suppose that the client sends `delete /a` to a stalled server, reconnects to another, and finds
 //! that `/a` still exists. The first server may yet deliver the delete: the write *lands late*.
@@ -16,13 +16,13 @@ use crate::{
 };
 
 impl LateWriteTracker {
-    /// Waits while the write can land late. Stops early when the client is asked to close.
+    /// If the write may land late, waits until a typical stall is over: `Config::late_write_wait`
+    /// after the disconnect. Stops early when the client is asked to close.
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
         let Some(stall) = client.stall_since(self.began) else { return false };
-        // Wait for a typical stall (`Config::late_write_wait` after the disconnect), not for the
-        // longest possible one, because this wait may delay a lock's release.
+        // Do not wait for the longest possible stall, because this wait may delay a lock's release.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;
@@ -31,8 +31,8 @@ impl LateWriteTracker {
         true
     }
 
-    /// Waits until a lost delete can no longer land late, so that the caller may resend it. Returns
-    /// the node's `Stat`, or `None` if the node is gone or was replaced during the wait.
+    /// Waits out any stall after a lost delete, so that the caller may resend it. Returns the
+    /// node's `Stat`, or `None` if the node is gone or was replaced during the wait.
     ///
     /// `find` must read the node after a `sync`, and return it only if it is the caller's.
     pub(crate) async fn find_after_late_writes<F>(
@@ -47,7 +47,7 @@ impl LateWriteTracker {
         if !self.wait_out_stall(client).await {
             return Ok(Some(before));
         }
-        Ok(find().await?.filter(|now| now.czxid == before.czxid))
+        Ok(find().await?.filter(|after| after.czxid == before.czxid))
     }
 }
 

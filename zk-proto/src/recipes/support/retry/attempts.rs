@@ -40,12 +40,12 @@ impl<'a> RetryLoop<'a> {
     ///
     /// # Errors
     ///
-    /// When the client has ended, and the policy needs its clock.
+    /// When there is a time limit, and the client has ended.
     pub(crate) async fn begin(client: &'a Client, mut policy: RetryPolicy) -> Result<Self, Error> {
         // `deadline` is a duration. It defaults to the client's request timeout.
         policy.deadline = policy.deadline.or(client.request_timeout());
         if policy.deadline.is_some() {
-            // Have the driver read its clock: in an idle client, `driver_time` may be out of date.
+            // A zero sleep refreshes `driver_time`, which may be out of date in an idle client.
             client.sleep(Duration::ZERO).await?;
         }
         Ok(Self { client, policy, started_at: client.driver_time(), failures: 0 })
@@ -78,13 +78,13 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Runs a step that can be repeated, in any session, until it succeeds. Returns `None` when the
+    /// Retries an idempotent step until it succeeds, even across sessions. Returns `None` when the
     /// time limit has passed.
     ///
     /// # Errors
     ///
-    /// Errors of the step that have nothing to do with connections and sessions, and when the
-    /// client has ended.
+    /// When the client has ended, or the step's error is not due to a lost connection, an ended
+    /// session or throttling.
     pub(crate) async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
         &self,
         mut step: impl FnMut() -> F,
@@ -134,7 +134,7 @@ impl<'a> RetryLoop<'a> {
         Ok(match attempt {
             WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
             WriteAttempt::Unknown => Some(Outcome::Unknown),
-            // Only conflicts count as failures of the policy.
+            // Only conflicts use up the policy's attempts.
             WriteAttempt::NotApplied => None,
             WriteAttempt::Conflict => {
                 let may_retry = self.backoff().await?;

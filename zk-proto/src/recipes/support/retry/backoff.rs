@@ -64,8 +64,8 @@ pub(crate) fn throttling_delay(client: &Client) -> Duration {
     // The client stores only the `last` field of the shared back-off.
     let delay = client.with_throttle_backoff(|last| {
         let mut backoff = Backoff { last: *last, ..Backoff::THROTTLED };
-        // Even with jitter, no retry is sent in the first half of a delay. A request that is
-        // throttled in that time belongs to the same failure, so the delay does not double.
+        // Jitter at most halves a delay, so a request that is throttled in its first half is not a
+        // retry. It belongs to the same failure, and does not double the delay.
         let delay = match *last {
             Some((began, delay)) if now < began + delay / 2 => delay,
             _ => backoff.next_delay(now),

@@ -93,7 +93,7 @@ impl RetryPolicy {
         }
         let pause = match self.pauses {
             Pauses::Fixed(pause) => pause,
-            // No pause after the first failure, and `base` without doubling after the second.
+            // The maximum pause is zero after one failure, `base` after two, and then doubles.
             Pauses::Exponential { base, cap } => match failures.checked_sub(2) {
                 None => Duration::ZERO,
                 Some(doublings) => random_fraction(doubled(base, doublings).min(cap), random),

@@ -4,8 +4,8 @@
 //! cause. If every server refuses, they are all down ([`quick_failures`]). If no TCP connect gets
 //! an answer, the network is lost ([`timeouts`]).
 //!
-//! An [`Obstacle`] is the way in which a dial failed. It is *proven* if the evidence fits no other
-//! obstacle.
+//! An [`Obstacle`] is the way in which a dial failed: `Unreachable` if the TCP connect got no
+//! answer, `Slow` if another stage timed out. It is *proven* if the evidence fits no other one.
 
 mod quick_failures;
 mod timeouts;
@@ -59,8 +59,8 @@ impl<'a> Outage<'a> {
         if self.failures.is_empty() || self.is_limited_to_lost_server() {
             return self.blame_lost_connection();
         }
-        // One closed handshake before a reconnect may mean a brief election, or the same fault that
-        // closed the lost connection. So blame that connection, but not with certainty.
+        // If just one handshake was closed before the reconnect, it probably has the same cause as
+        // the disconnect. The verdict is uncertain, because a brief election looks the same.
         let is_single_closed_handshake = self.closed_or_leaderless_count() == 1 && self.failures.len() == 1;
         if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
@@ -79,8 +79,8 @@ impl<'a> Outage<'a> {
         self.blame_network().unwrap_or_else(|| self.blame_slow_stage(until))
     }
 
-    /// Returns whether the client has reconnected, and only the lost server's dials have failed.
-    /// Those say nothing about the ensemble, unless that server is its only one.
+    /// Returns whether the client has reconnected, and all failed dials went to the server that it
+    /// had lost. If there are other servers, such failures say nothing about the ensemble.
     fn is_limited_to_lost_server(&self) -> bool {
         let no_other_failed = self.failures.iter().all(|failure| failure.server.same_place(&self.lost_link.server));
         self.has_reconnected && no_other_failed && self.lost_link.server_count > 1
@@ -89,9 +89,9 @@ impl<'a> Outage<'a> {
     /// Returns whether waiting for answers took more than half of the outage. If dials fail at
     /// once, most of the time passes in back-offs instead.
     fn was_mostly_waiting(&self) -> bool {
-        // An unreachable host did not answer the TCP connect. Any other timeout counts as slow.
         let waited = self.initial_silence + self.slow_time() + self.unreachable_time();
-        waited * 2 > self.initial_silence + self.lasted
+        let total = self.initial_silence + self.lasted;
+        waited * 2 > total
     }
 
     /// Considers only the lost connection, and dials of the same server.
@@ -103,7 +103,7 @@ impl<'a> Outage<'a> {
         match obstacle {
             Obstacle::Slow(_) => self.blame_silence(server, silent),
             Obstacle::Closed => Verdict { cause: LossCause::ServerClosed { server }, is_certain: is_proven },
-            // This machine may have lost its network instead.
+            // Uncertain, because the client's host may have lost its network instead.
             Obstacle::Unreachable => Verdict::likely(LossCause::ServerUnreachable { server, silent }),
             Obstacle::Error(error_source) => Verdict { cause: error_source.cause(&server), is_certain: is_proven },
             Obstacle::Left => Verdict::certain(LossCause::Moved),

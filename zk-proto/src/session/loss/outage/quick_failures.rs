@@ -38,9 +38,9 @@ impl Outage<'_> {
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
-        // With two of three servers down, each round of dials has two refusals, and one close
-        // from the leaderless survivor. A single close may only be from a shutdown, so require
-        // about one per round: `closed >= refusals / server_count`.
+        // A server without a leader closes a handshake in every round through the server list,
+        // whereas one that shuts down does so only once. So require a close per round, and estimate
+        // the number of rounds as `refusals / server_count`.
         let closed = self.closed_or_leaderless_count();
         let closes_each_round = closed > 0 && closed * self.lost_link.server_count >= self.count(Obstacle::Refused);
         if !closes_each_round {
@@ -59,21 +59,22 @@ impl Outage<'_> {
         Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
     }
 
-    /// Handshakes are also closed by balancers, by servers at `maxClientCnxns`, and by TLS ports.
+    /// Returns whether a missing leader explains the closed handshakes. Other possible causes are a
+    /// load balancer, a server at `maxClientCnxns`, and a port that expects TLS.
     fn is_missing_leader_likely(&self, facts: &[Fact]) -> bool {
         if self.any_failed_with(Obstacle::NoLeader) {
             return true;
         }
         // A probe asks a server for its status, with `srvr`.
         let Some(probe) = last_probe(facts) else {
-            // A connection that has worked rules out wrong TLS settings. A single address may be a
-            // balancer, or a standalone server, which needs no leader.
-            let was_connected = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
-            return self.lost_link.server_count > 1 && was_connected;
+            // An earlier connection rules out wrong TLS settings. Also require several servers: a
+            // single address may be a load balancer, or a standalone server, which has no leader.
+            let had_connection = facts.iter().any(|fact| matches!(fact.kind, FactKind::Disconnected { .. }));
+            return self.lost_link.server_count > 1 && had_connection;
         };
         match probe.status {
             ServerStatus::NoLeader => true,
-            // Even a server without a leader answers `srvr`.
+            // The probe was closed too, but a server without a leader would have answered it.
             ServerStatus::Closed => false,
             // The server has a leader now. A missing leader explains closes before the probe, but a
             // later close must have another cause.

@@ -9,8 +9,8 @@
 //! An outage can have both. If dials waited 8 s for TCP connects and 2 s for handshakes, the longer
 //! wait decides, and the network is the cause.
 //!
-//! Only *proven* obstacles make a verdict certain. If the driver does not report the stages of a
-//! dial, `Unreachable` is unproven for a host name, whose lookup may have hung instead.
+//! A verdict is certain only if its obstacles are *proven*: they have no other explanation. For
+//! example, a timeout in an unknown stage is unproven, because the name lookup may have hung.
 
 use super::{Outage, count_distinct};
 use crate::{
@@ -20,11 +20,11 @@ use crate::{
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // A hung server seems unreachable too, once its accept queue is full. But until then, dials
-        // hang in the handshake, and its host still acknowledges the bytes on an open connection.
+        // TCP connects to a hung server also time out, once its accept queue is full. Two signs
+        // identify such a server: its host has acknowledged all bytes, and a handshake timed out.
         let is_server_hung =
             self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
-        // Without a route, dials fail at once, and add no time. So it is enough that none was slow.
+        // Both times can be zero, because dials fail at once if there is no route to the host.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
         if self.any_failed_with(Obstacle::Unreachable) && is_mostly_unreachable && !is_server_hung {
             let is_certain = self.dials_prove_network_loss() || self.lost_packets_prove_network_loss();
@@ -71,8 +71,8 @@ impl Outage<'_> {
         let cause = if stage != Stage::Handshake {
             LossCause::StepTooSlow { stage, waited: total_time }
         } else if began_with_silence || is_same_server {
-            // The server of the lost connection fell silent first, or hung in a handshake itself.
-            // That explains other servers' silence too: if it leads, its followers cannot answer.
+            // Blame the server of the lost connection, even if the slowest handshake was with
+            // another one: if the silent server is the leader, its followers cannot answer either.
             let silent_time = until.saturating_since(lost_link.last_heard);
             LossCause::ServerSilent { server: lost_link.server.clone(), silent: silent_time }
         } else {

@@ -4,11 +4,10 @@
 //! frame out of the buffer would move the third. So its entry stays as a *hole*, which is skipped
 //! when sending. The queue is compacted once it consists mostly of holes.
 //!
-//! A sent frame that may have to be resent is *kept* in its entry until the reply. It counts
-//! towards the queue's size until then.
+//! If a request may have to be resent, its entry *keeps* the frame after it has left the queue. The
+//! frame counts towards `retained_bytes` until the reply arrives.
 //!
-//! Requests leave in order, except for urgent reads ([`priority`]) and deletes of the temporary
-//! nodes that prove a write ([`receipts`]).
+//! Requests leave in order, except for urgent ones: see [`priority`] and [`receipts`].
 
 mod priority;
 pub(super) mod receipts;
@@ -91,8 +90,9 @@ impl<T> SendQueue<T> {
     /// Queues a sent request again, in its original position. Its frame is still retained.
     pub(in crate::session) fn put_back(&mut self, mut entry: Entry<T>) {
         debug_assert!(entry.keeps_frame(), "there is nothing to send again");
-        // The first read of a bundle also describes the whole `multiRead`. Make it a plain read
-        // again, which every server supports. The frame that it has kept is already its own.
+        // A bundle is several reads that were sent as one `multiRead`. Its first entry records
+        // their number, and that the server must support `multiRead`. Reset both. The kept frame
+        // needs no change, because it contains only this read.
         if entry.starts_bundle() {
             entry.requests_in_frame = 1;
             entry.required_op = OpSet::EMPTY;
@@ -156,7 +156,8 @@ impl<T> SendQueue<T> {
         self.hole_bytes += bytes;
         self.drop_trailing_holes();
         if self.is_mostly_holes() {
-            self.compact(|_| false);
+            let remove_nothing_else = |_: &Entry<T>| false;
+            self.compact(remove_nothing_else);
         }
         Some(Removed { op, tag: owner.into_tag(), watch, has_timeout, sent })
     }

@@ -27,7 +27,7 @@ impl<T> SendQueue<T> {
         if is_already_first || last.has_timeout {
             return;
         }
-        // A new request is in the queue's shared buffer, unless it has a large payload.
+        // A request with a large payload is not wholly in `buffer`, and is not moved.
         let Frame::Buffered { len } = last.frame else { return };
         let start = self.buffer.len() - len;
         // If the read overtook a `removeWatches` or `addWatch` for its path, that request would
@@ -41,7 +41,7 @@ impl<T> SendQueue<T> {
         self.buffer.truncate(start);
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // A read with a promised reply size could be batched into a `multiRead` with the backlog.
+        // Without a known reply size, the read cannot be batched with the backlog in a `multiRead`.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
     }

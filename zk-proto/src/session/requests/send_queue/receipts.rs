@@ -12,8 +12,8 @@
 //! the program does not poll its futures. The session tries only once: the recipe's delete still
 //! follows, and handles all failures.
 //!
-//! A queue's `take` needs its receipt until the caller has the item. So the session leaves that
-//! receipt alone until the recipe asks for the early delete.
+//! The exception is the work queue recipe, whose `take` needs its receipt until the caller has the
+//! item. The session deletes that receipt only when the recipe asks it to.
 //!
 //! `docs/decisions/0020-the-session-deletes-receipts-early.md` describes the trade-offs.
 
@@ -36,10 +36,10 @@ pub(in crate::session::requests) const RECEIPTS_IN_FLIGHT: usize = 1024;
 const ANY_VERSION: i32 = -1;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns whether the send queue holds a burst: more requests than receipts may be in flight.
+    /// Returns whether a burst of requests is queued.
     ///
-    /// Receipts also pile up if an ACL forbids deleting them, as a burst creates all of them before
-    /// the first delete fails. So during a burst, recipes test that permission in each transaction.
+    /// During a burst, recipes make each transaction test the permission to delete its receipt.
+    /// Otherwise all receipts would be created before the first delete fails with `NoAuth`.
     #[cfg(feature = "recipes")]
     pub(crate) fn has_burst(&self) -> bool {
         self.send_queue.len() > RECEIPTS_IN_FLIGHT
