@@ -70,10 +70,10 @@ impl Bundling {
     }
 
     /// Returns whether a read that promises `bytes`, without `RESULT_OVERHEAD`, may be bundled.
+    /// Changes nothing: it takes `&mut self` only to share `oversized_bytes_mut`.
     #[inline]
-    pub(in crate::session::requests) fn trusts_promise(&self, op: OpCode, bytes: usize) -> bool {
-        let largest = if op == OpCode::GetChildren { self.oversized_list_bytes } else { self.oversized_bytes };
-        bytes >= largest
+    pub(in crate::session::requests) fn trusts_promise(&mut self, op: OpCode, bytes: usize) -> bool {
+        bytes >= *self.oversized_bytes_mut(op)
     }
 
     fn oversized_bytes_mut(&mut self, op: OpCode) -> &mut usize {
