@@ -117,7 +117,7 @@ impl ProtectedCreate<'_> {
     }
 }
 
-/// Searches for the node after a lost reply. Any error says that the create may have been applied.
+/// Searches for the node after a lost reply. Errors say that the create may have been applied.
 async fn find_node(
     client: &Client,
     session: SessionId,

@@ -52,7 +52,7 @@ type Created = (String, Stat);
 /// | the server throttles | retries after a back-off |
 /// | the session expires | creates the node in the next session, unless the call is [bound](Call::in_session) to one |
 /// | the call fails, times out or is dropped | deletes the node in the background, if it was created |
-/// | a stalled server delivers a lost create later | deletes a sequential duplicate within 2 s; a non-sequential call [waits](crate::client::Builder::late_write_wait) until the create can no longer arrive |
+/// | a stalled server delivers a lost create later | deletes a sequential duplicate within 2 s; a non-sequential call waits for [`late_write_wait`](crate::client::Builder::late_write_wait) instead |
 ///
 /// Later requests can overtake this call: a resend goes to the end of the send queue, and the first
 /// attempt is not queued until the client has a session. That is why this type has no `send`

@@ -31,7 +31,7 @@ impl LateWriteTracker {
         true
     }
 
-    /// Waits out any stall after a lost delete, so that the caller may resend it. Returns the
+    /// Waits out a typical stall after a lost delete, so that the caller may resend it. Returns the
     /// node's `Stat`, or `None` if the node is gone or was replaced during the wait.
     ///
     /// `find` must read the node after a `sync`, and return it only if it is the caller's.
@@ -51,7 +51,8 @@ impl LateWriteTracker {
     }
 }
 
-/// Keeps successive writes to one node in order, so that a late write cannot overwrite a newer one.
+/// Keeps successive writes to one node in order, so that a late write does not overwrite a newer
+/// one. This covers stalls of up to `Config::late_write_wait`.
 ///
 /// Call [`wait_for_previous`](Self::wait_for_previous), and then [`send`](Self::send). After a lost
 /// write, only the next write has to wait.

@@ -10,7 +10,7 @@
 //! wait decides, and the network is the cause.
 //!
 //! A verdict is certain only if its obstacles are *proven*: they have no other explanation. For
-//! example, a timeout in an unknown stage is unproven, because the name lookup may have hung.
+//! example, a timeout in an unknown stage is unproven for a host name, whose lookup may have hung.
 
 use super::{Outage, count_distinct};
 use crate::{

@@ -12,8 +12,8 @@
 //! the program does not poll its futures. The session tries only once: the recipe's delete still
 //! follows, and handles all failures.
 //!
-//! The exception is the work queue recipe, whose `take` needs its receipt until the caller has the
-//! item. The session deletes that receipt only when the recipe asks it to.
+//! The exception is `Queue::take`, which needs its receipt until the caller has the item.
+//! The session deletes that receipt only when the recipe asks it to.
 //!
 //! `docs/decisions/0020-the-session-deletes-receipts-early.md` describes the trade-offs.
 
