@@ -82,7 +82,7 @@ impl ProtectedCreate<'_> {
             return;
         }
         // A late create would bring the node back after the program has deleted it. So do not
-        // return until no copy can arrive any more.
+        // return until a typical stall is over.
         if guard.may_be_created_late() {
             tracker.wait_out_stall(guard.client()).await;
         }
