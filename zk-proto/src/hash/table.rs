@@ -60,12 +60,13 @@ impl Table {
         while self.slots[hole].id != id {
             hole = self.next_index(hole);
         }
-        // Move later entries up into the hole, because a search ends at a free slot. But never
-        // move an entry before its ideal index.
+        // A search stops at the first free slot, so fill the hole with a later entry, which leaves
+        // a new hole. An entry may move only if a search for it passes the hole.
         let mut index = self.next_index(hole);
         while self.slots[index].id != NONE {
             let ideal_index = self.ideal_index(self.slots[index].hash);
-            if self.distance(ideal_index, index) >= self.distance(hole, index) {
+            let search_passes_hole = self.distance(ideal_index, index) >= self.distance(hole, index);
+            if search_passes_hole {
                 self.slots[hole] = self.slots[index];
                 hole = index;
             }

@@ -14,8 +14,8 @@ pub struct Transmit {
     /// The current chunk, which is empty only if `rest` is too. A single chunk needs no allocation.
     first: Bytes,
     rest: VecDeque<Bytes>,
-    /// Whether there were no further bytes when this was created, so that calling `poll_transmit`
-    /// again at once is useless. A machine does not have to set it.
+    /// An optional hint that the machine had nothing more to send, so that the caller can skip
+    /// another `poll_transmit`.
     #[cfg(feature = "client")]
     pub(crate) is_last: bool,
 }

@@ -46,8 +46,8 @@ impl<S> Transport<S> {
 }
 
 impl<S: Read + Write> Transport<S> {
-    /// Reports a newly connected stream to the machine, and passes it the received bytes. Sets
-    /// `has_delivered`, initially false, if the machine got input, even if a later read fails.
+    /// Tells the machine when the stream has connected, and passes in the received bytes. Sets
+    /// `has_delivered` if the machine got any. That is a parameter so that it survives an `Err`.
     pub(super) fn receive<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
@@ -127,9 +127,10 @@ impl<S: Read + Write> Transport<S> {
     }
 
     fn deliver<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
-        // The machine removes whole frames, so this much input is part of a large one. It has
-        // reserved room for the rest: fill only that first. Appending everything could double the
-        // buffer, and a small reply that slices it would then keep all of it alive.
+        // If `input` holds the start of a large frame, the machine has reserved capacity for the
+        // rest. Fill only that capacity first, so that the machine can take the frame. Appending
+        // more could double the buffer, and a small reply sliced from it would keep all of it
+        // alive.
         let holds_large_frame = self.input.len() >= READ_BYTES;
         let room = if holds_large_frame { self.input.capacity() - self.input.len() } else { 0 };
         let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
@@ -160,7 +161,7 @@ impl<S: Read + Write> Transport<S> {
 #[derive(Default)]
 struct ReadCounts {
     total: usize,
-    /// Those that did not fill the buffer, and so found no backlog.
+    /// The reads that returned less than `READ_BYTES`.
     short: usize,
 }
 
@@ -172,7 +173,7 @@ impl ReadCounts {
             return true;
         }
         let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE_THRESHOLD <= now);
-        // Many short reads mean that the backlog is gone, and new bytes are trickling in.
+        // A short read empties the socket, so after many of them, only new bytes are arriving.
         let may_have_backlog = self.short < MAX_READS_PER_TURN && self.total < READS_AFTER_PAUSE;
         may_have_backlog && was_paused()
     }

@@ -164,10 +164,10 @@ pub enum RequestError {
         /// Whether the server may have seen the request.
         sent: Sent,
     },
-    /// The read itself seems to cause disconnects. Either the connection was lost each time that
-    /// the read was in flight, even alone, or it was lost during a `multiRead` whose nodes turned
-    /// out to have 32 MiB or more. A retry will probably cause more disconnects, and may exhaust
-    /// the memory of servers.
+    /// The read itself seems to cause disconnects, so the session has stopped resending it. Either
+    /// the connection was lost on every attempt, even with no other request in flight, or it was
+    /// lost during a `multiRead` of 32 MiB or more. A retry will probably cause more disconnects,
+    /// and may exhaust the memory of servers.
     #[error(
         "this read has cost too many connections ({connections}) and is not sent again; the request or its reply may \
          be too large for the server or the network"
@@ -222,9 +222,10 @@ pub enum SubmitErrorKind {
     },
     /// The request is larger than servers accept.
     ///
-    /// A transaction also gets this error if it may take more than twice the limit in a server's
-    /// log. It grows there because the client's authenticated identities replace each ACL entry of
-    /// the scheme `auth`. The fields then hold the size in the log and the doubled limit.
+    /// A transaction also gets this error if its entry in the server's log could exceed twice the
+    /// limit. The entry can be larger than the request, because the server expands each `auth` ACL
+    /// entry into the client's identities. `bytes` is then the expanded size, and `limit` is
+    /// doubled.
     #[error("request of {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The size of the encoded request.

@@ -31,10 +31,10 @@ pub(super) fn ping() -> Bytes {
     Bytes::from_static(&[0, 0, 0, 8, 0xFF, 0xFF, 0xFF, 0xFE, 0, 0, 0, 11])
 }
 
-/// Returns the length field and the header of a request with a record of `body` bytes.
-pub(super) fn head(xid: i32, op: OpCode, body: usize) -> Bytes {
+/// Returns the length field and the header of a request with a record of `body_len` bytes.
+pub(super) fn head(xid: i32, op: OpCode, body_len: usize) -> Bytes {
     let mut head = BytesMut::with_capacity(size_of::<i32>() + RequestHeader::MIN_BYTES);
-    head.put_i32(i32::try_from(RequestHeader::MIN_BYTES + body).unwrap_or(i32::MAX));
+    head.put_i32(i32::try_from(RequestHeader::MIN_BYTES + body_len).unwrap_or(i32::MAX));
     RequestHeader { xid, op }.encode(&mut Encoder::new(&mut head));
     head.freeze()
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn xids_start_at_one_again_before_the_greatest_number() {
+    fn xids_wrap_to_one_before_i32_max() {
         let mut next = i32::MAX - 2;
         let xids = [(); 4].map(|()| next_xid(&mut next));
         assert_eq!(xids, [i32::MAX - 2, i32::MAX - 1, 1, 2]);

@@ -2,8 +2,8 @@
 //!
 //! A large reply may take long to arrive, but a server that sends one byte a second must still time
 //! out. So an incomplete frame has its own timeout, which restarts whenever another *part* of the
-//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more. The link (`ready`)
-//! counts the parts, and its traffic record (`contact`) has the times.
+//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more. `contact` holds this
+//! timer, and the one for a server that sends nothing at all.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -70,18 +70,17 @@ impl<T, W: Clone> Session<T, W> {
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
         let has_new_bytes = input.len() > ready.unparsed_len;
-        // If a full event queue has kept the session from reading, the server is not to blame. Its
-        // timeout then restarts even without new bytes.
+        // A session with a full event queue stops reading (back-pressure). That time must not count
+        // as server silence, so the timeouts then restart even without new bytes.
         if !has_new_bytes && !ready.was_backpressured {
             return;
         }
         // A running client drops the connection after `max_silence`. If more time has passed, this
-        // process must have been suspended, which is not the server's fault either.
-        let was_suspended = contact.last_heard().plus_nanos(max_silence) <= now;
-        let was_not_reading = ready.was_backpressured || was_suspended;
+        // process must have been paused, and so was not reading either.
+        let was_paused = contact.last_heard().plus_nanos(max_silence) <= now;
+        let was_not_reading = ready.was_backpressured || was_paused;
         contact.handle_bytes(now);
 
-        // Both branches count the parts of the frame that is now arriving.
         let parts_received = if ready.skipping.is_none() {
             count_parts(input)
         } else {

@@ -29,15 +29,15 @@ const LONGEST_STALL: Duration = Duration::from_secs(40);
 /// a server without a leader does. A later close may be the timeout of a balancer.
 const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 
-/// Dates a write by the number of links that the client had lost before submitting it.
+/// Records when a write was submitted, as the number of links that the client had lost by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WriteMark(u64);
 
 /// Two estimates of when a stalled server can no longer deliver a lost write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
-    /// For callers that wait. It has little margin, because a waiting caller may block other
-    /// clients too.
+    /// How long a caller waits. This is the shorter estimate, because a waiting caller may block
+    /// other clients too.
     pub(crate) usual_end: Instant,
     /// For the clean-up in the background.
     pub(crate) latest_end: Instant,
@@ -74,7 +74,8 @@ impl<T, W: Clone> Session<T, W> {
         Some(Stall { usual_end: link.at + self.config.late_write_wait, latest_end: link.at + self.longest_stall() })
     }
 
-    /// The clean-up blocks no caller, so it can afford to double the callers' wait as a margin.
+    /// Returns the stall that the background clean-up assumes. It delays no caller, so it can
+    /// afford twice `late_write_wait`.
     fn longest_stall(&self) -> Duration {
         LONGEST_STALL.max(self.config.late_write_wait.saturating_mul(2))
     }

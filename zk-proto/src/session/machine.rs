@@ -80,8 +80,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_wall_clock(&mut self, wall: Duration, now: Instant) {
         self.advance_time(now);
-        // A jump reveals a suspended host. Only jumps since a server last confirmed the session
-        // can explain a loss.
+        // A jump of the wall clock suggests that the host was suspended. That can explain a loss
+        // only if it came after a server last confirmed the session.
         self.history.record_wall_clock(wall, self.now, self.liveness.confirmed());
     }
 
@@ -141,8 +141,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
             return;
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {
-            // This attempt only looked up the SRV records. Dial a real server at once
-            // (`backoff_until: None`), without back-off.
+            // This attempt only looked up the SRV records. Dial a real server without back-off.
             self.enter(Phase::Offline { backoff_until: None });
             self.dials_since_stable = 0;
         }
@@ -161,8 +160,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Notes how many addresses the dialled name has. If it is the only name, each address counts
-    /// as a server.
+    /// Notes how many addresses the dialled host name has. If the connect string has only this
+    /// name, each address counts as a server.
     fn note_address_count(&mut self, addresses: usize) {
         let previous_count = self.rotation.servers_per_name();
         self.rotation.note_addresses(addresses);
@@ -180,9 +179,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Handles a transport error. Programs expect the reason [`Hangup`](DisconnectReason::Hangup)
-    /// when an established link is lost, so `error` then appears only in `last_loss`. For other
-    /// links, this is [`handle_failure`](Machine::handle_failure).
+    /// Like [`handle_failure`](Machine::handle_failure), except for an established link. Programs
+    /// expect its loss to have the reason [`Hangup`](DisconnectReason::Hangup), so `error` then
+    /// appears only in `last_loss`.
     #[cfg(feature = "client")]
     pub(crate) fn handle_hangup(&mut self, link: LinkId, error: &str, now: Instant) {
         if !matches!(&self.phase, Phase::Ready(ready) if ready.id == link) {

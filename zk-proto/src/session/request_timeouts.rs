@@ -15,7 +15,7 @@ impl<T, W: Clone> Session<T, W> {
         // The request is in flight. Keep its entry, because the reply may still come and set a
         // watch. Only detach the caller from the request and from that watch.
         if let Some(entry) = self.phase.in_flight_mut(request) {
-            // The deadline has fired, so a late reply has none to release.
+            // The deadline has left the heap, so a late reply need not `release_deadline`.
             entry.has_timeout = false;
             let op = entry.op;
             let watch = entry.watch();
@@ -37,7 +37,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Notes that a request has finished, so that its deadline, if it had one, is stale.
+    /// Discards the deadline of a request that has finished, if it had one.
     ///
     /// Deadlines are in a heap, which cannot remove a given entry. So they are pruned lazily, once
     /// their requests are neither queued nor in flight.

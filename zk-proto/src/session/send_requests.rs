@@ -23,11 +23,11 @@ use crate::{
     code::{ErrorCode, OpCode},
 };
 
-/// The maximum size of a write batch while the client holds a guard, such as a lock.
+/// The maximum size of a batch while the client holds a guard, such as a lock.
 ///
-/// A guard stays valid only while replies prove that the session is alive. The proof dates from
-/// when the request's batch was built. A large batch can wait in a full socket for seconds, which
-/// makes the proof stale and delays the next heartbeat.
+/// A guard stays valid only while replies prove that the session is alive. A reply proves that only
+/// for the time at which its batch was built. A large batch can wait in a full socket for seconds,
+/// which shortens the remaining validity and delays the next heartbeat.
 const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
 
 impl<T, W: Clone> Session<T, W> {

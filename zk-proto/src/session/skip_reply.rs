@@ -51,14 +51,16 @@ impl<T, W: Clone> Session<T, W> {
 
         let request_count = usize::from(oldest.requests_in_frame);
         let &Entry { op, promised_size, .. } = oldest;
-        // The reads of a *bundle* share one `multiRead`, and each result alone may fit the limit.
-        // Resend them singly, unless a later request is in flight, whose effect they must not see.
+        // A *bundle* is several reads that the session has combined into one `multiRead`. Each
+        // result alone may fit the limit, so resend the reads one by one. That is not possible if a
+        // later request is in flight, because the reads could then see its effect.
         let can_resend_singly = request_count > 1 && ready.in_flight.len() == request_count;
         // An error in the header takes precedence over `ReplyTooLarge`.
         if header.err == ErrorCode::Ok && !can_resend_singly {
             self.fail_oldest_as_too_large(request_count, len);
         }
-        // Stop bundling such reads if a result is larger than its caller has promised.
+        // Callers allow bundling by promising a maximum result size. If a result exceeds that size,
+        // stop bundling reads with the same promise.
         self.check_promised_size(op, promised_size, min_size_of_largest_result(len, request_count));
         self.handle_reply_without_body(&header, len)?;
         Ok(self.begin_skipping(input, len))

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::rng::Rng;
 
-/// Adds ids with few different hashes, so that they collide. Each must be found as long as
-/// it is in the table, and no other.
+/// Adds and removes ids whose hashes collide, and compares the table with a `BTreeMap`.
 #[test]
 fn ids_are_found_until_they_are_removed() {
     for seed in 0..50 {
@@ -46,7 +45,7 @@ fn the_table_shrinks_when_most_ids_are_removed() {
 
     (0..9_990).for_each(|id| table.remove(id, id));
 
-    // A table above `MIN_SLOTS` shrinks when less than an eighth of it is used.
+    // The table shrinks while it is less than 1/8 full, so ten ids keep at most 128 slots.
     assert!(table.slots.len() <= 2 * MIN_SLOTS, "{}", table.slots.len());
     assert!((9_990..10_000).all(|id| table.find(id, |_| true) == Some(id)));
 }

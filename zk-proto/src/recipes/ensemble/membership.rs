@@ -82,7 +82,8 @@ impl Ensemble {
         }
 
         // A new version replaces the members. Those with a wildcard host keep their known address.
-        if self.seen_versions.insert(version.to_string()) {
+        let is_new_version = self.seen_versions.insert(version.to_string());
+        if is_new_version {
             self.version = version.to_string();
             self.members.retain(|(number, _)| wildcard_members.iter().any(|member| member.number == *number));
         }

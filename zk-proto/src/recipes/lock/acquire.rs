@@ -61,8 +61,8 @@ impl LockGuard {
     }
 
     /// Guards a node outside a lock's queue, such as a semaphore's lease or a work queue's claim.
-    /// A `holder_limit` bounds how many nodes may be ahead of this one. Without it, the guard is
-    /// held for as long as the node exists.
+    /// A `holder_limit` bounds how many nodes may be ahead of this one. With `None`, the node only
+    /// has to exist.
     pub(crate) fn for_node(own: OwnNode, holder_limit: Option<HolderLimit>) -> Self {
         let guard = Self::start_tracking(own.into(), holder_limit, LockStatus::Held, AfterPresumedLoss::StayLost);
         guard.log_acquired();
@@ -94,7 +94,7 @@ impl LockGuard {
         let watch = watch.map(|watch| *watch);
         let may_have_expired = own.client().is_confirmation_too_old();
         let validity = own.client().check_validity();
-        let status = match news_since_acquire(&own, &validity, may_have_expired) {
+        let status = match observe_session(&own, &validity, may_have_expired) {
             Some(observation) => next_status(status, observation, after_presumed_loss),
             None => status,
         };
@@ -114,11 +114,11 @@ impl LockGuard {
     }
 }
 
-/// Returns an observation if the session has ended or is in doubt now. Ignores past disconnects.
+/// Returns what is wrong with the node's session now, or `None` if it is connected and alive.
 ///
-/// `may_have_expired` means that the session had lapsed by the driver's last run. Here that only
-/// causes doubt. The getters and the task report the loss, also for a lapse since that run.
-fn news_since_acquire(own: &OwnNode, validity: &Validity, may_have_expired: bool) -> Option<Observation> {
+/// If no server has answered for so long that the session `may_have_expired`, the guard only starts
+/// in doubt. `LockGuard::status` and the task check the clock themselves, and report the loss.
+fn observe_session(own: &OwnNode, validity: &Validity, may_have_expired: bool) -> Option<Observation> {
     // A read-only server also counts as no connection.
     let is_disconnected = validity.connection.is_none();
     if validity.session != Some(own.session()) {

@@ -36,9 +36,9 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Logging must not change the lock's state, so avoid `LockGuard::status`. If the session
-        // may have expired, that method marks the lock as lost for good, although an unread reply
-        // may still confirm the session.
+        // Do not call `LockGuard::status`: if the session may have expired, it marks the lock as
+        // lost for good. Logging must not have that side effect, because an unread reply may still
+        // confirm the session.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         let may_have_expired = || client.is_lapse_due();
         if (is_lost || may_have_expired()) && !client.was_closed() {

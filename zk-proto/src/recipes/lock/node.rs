@@ -62,7 +62,6 @@ pub(super) enum NodeState {
 impl GuardedNode {
     pub(super) fn of(own: &OwnNode) -> Self {
         let name = if own.has_reusable_name() {
-            // Tracks all writes for as long as the guard lives.
             NodeName::Reusable(LateWriteTracker::begin(own.client()))
         } else {
             NodeName::Unique
@@ -119,9 +118,9 @@ impl GuardedNode {
     /// Like [`read`](Self::read), but also lists the lock's queue to check that the node is still
     /// entitled to the lock.
     ///
-    /// Restoring the servers from a backup can bring back an earlier holder's node, together with
-    /// its session. If that has happened, this function deletes the guarded node, so that the
-    /// holder's guarded transactions fail.
+    /// Restoring the servers from a backup can bring back an earlier holder's node and session. The
+    /// lock then belongs to that holder again. So this function deletes the guard's own node, which
+    /// makes the guard's transactions fail.
     pub(super) async fn read_and_check_position(
         &self,
         client: &Background,

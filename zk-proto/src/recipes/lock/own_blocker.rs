@@ -40,7 +40,7 @@ pub(crate) async fn warn_if_blocked_by_own_guard<T>(client: &Client, parent: &st
     pending().await
 }
 
-/// Tells the client's pending acquires that a guard is in doubt or lost for the first time.
+/// Wakes the client's pending acquires, when a guard first becomes in doubt or lost.
 pub(super) fn wake_waiting_acquires(client: &Client) {
     client.shared_value::<WaitingAcquires>().0.wake_by_ref();
 }
@@ -55,7 +55,7 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         client.sleep(timeout).await?;
         // `connection` is `None` while the client is disconnected or its server is read-only.
         let has_quorum = client.check_validity().connection.is_some();
-        if has_quorum && is_keeping_node(client, &guard) {
+        if has_quorum && may_block_acquire(client, &guard) {
             let has_warned = guard.shared.with(|shared| {
                 let has_warned = shared.has_warned_of_blocking;
                 shared.has_warned_of_blocking = true;
@@ -87,9 +87,9 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
         registration.register(cx);
         // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest,
         // which the registry yields first.
-        let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| is_keeping_node(client, guard));
+        let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| may_block_acquire(client, guard));
         match oldest {
-            Some(guard) if guard.shared.with(|shared| shared.has_task_seen_doubt) => Poll::Ready(guard),
+            Some(guard) if guard.shared.with(|shared| shared.was_ever_in_doubt) => Poll::Ready(guard),
             _ => Poll::Pending,
         }
     })
@@ -97,7 +97,7 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
 }
 
 /// Returns whether the guard's node may still exist, and will stay until the program acts.
-fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
+fn may_block_acquire(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
     // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));

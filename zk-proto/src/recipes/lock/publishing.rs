@@ -36,10 +36,10 @@ pub(super) struct StatusPublisher {
     pub(super) shared: Publisher<SharedState>,
     /// `StayLost` for a lock, `Recover` for a leader.
     after_presumed_loss: AfterPresumedLoss,
-    /// Whether a loss still has to be logged. Only the first one is, and an election logs its own.
+    /// True until the first loss. Always false for a leader, because the election logs its losses.
     must_log_loss: bool,
-    /// Set while the server refuses to read the node: the `valid_until` at the first refusal. Later
-    /// refusals do not extend it, because they do not show that the node exists.
+    /// Set while the server refuses to read the node: until when the guard is still valid. It is
+    /// the session's `valid_until` at the first refusal, and stays fixed until a read succeeds.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     /// The task deletes a surviving node no sooner, so that the holder has time to stop.
@@ -67,7 +67,7 @@ impl StatusPublisher {
         if status == PRESUMED_LOST && old_status != PRESUMED_LOST {
             self.record_presumed_loss(ignore_lapses_before);
         }
-        // Log first: a holder that is woken may drop the guard, which suppresses the log entry.
+        // Log before waking the holder: it may drop the guard, and `log_loss` would then be silent.
         if let LockStatus::Lost(loss) = status {
             self.log_loss(loss);
         }
@@ -126,17 +126,17 @@ impl StatusPublisher {
 
     /// Publishes `InDoubt`. A lock's holder then decides whether to work past `valid_until`.
     ///
-    /// A leader may keep leading while in doubt. So once its time is up, it gets `Lost(Presumed)`
-    /// instead, on this call and on each later one.
+    /// A leader may keep leading while in doubt, so it has to be stopped: once the session has
+    /// lapsed or `refusal_deadline` has passed, this publishes `Lost(Presumed)` instead.
     pub(super) fn publish_doubt(&mut self, valid_until: Instant) {
-        if self.is_election_guard() && (self.is_refused_too_long() || self.detect_lapse()) {
+        if self.is_election_guard() && (self.has_refusal_deadline_passed() || self.detect_lapse()) {
             self.publish(Observation::Lapsed);
         } else {
             self.publish(Observation::Unconfirmed { valid_until });
         }
     }
 
-    fn is_refused_too_long(&self) -> bool {
+    fn has_refusal_deadline_passed(&self) -> bool {
         self.refusal_deadline.is_some_and(|deadline| deadline <= self.client.driver_time())
     }
 
@@ -179,8 +179,8 @@ impl StatusPublisher {
     /// Records that the guard has been in doubt at some time. If the same client then waits behind
     /// this guard for long, its acquire logs a [warning](super::own_blocker).
     fn record_doubt(&self) {
-        let was_marked = self.shared.with(|shared| std::mem::replace(&mut shared.has_task_seen_doubt, true));
-        if !was_marked && !self.is_election_guard() {
+        let was_recorded = self.shared.with(|shared| std::mem::replace(&mut shared.was_ever_in_doubt, true));
+        if !was_recorded && !self.is_election_guard() {
             // An acquire that is already waiting now has to start the timer for that warning.
             wake_waiting_acquires(&self.client);
         }

@@ -31,7 +31,7 @@ pub(super) struct SharedState {
     /// The number of the connection on which a server last confirmed the node. `None` if the client
     /// had no read-write connection when this was recorded.
     pub(super) node_seen_on_connection: Option<u64>,
-    /// Lapses from before the guard became held do not affect it.
+    /// The session's latest confirmation at the time when the guard became held.
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
@@ -41,7 +41,7 @@ pub(super) struct SharedState {
     pub(super) loss_reported: LossReported,
     pub(super) deleter: Option<Deleter>,
     /// Whether the task has ever found the guard in doubt or presumed lost.
-    pub(super) has_task_seen_doubt: bool,
+    pub(super) was_ever_in_doubt: bool,
     /// Whether an acquire has [warned](super::own_blocker) that it waits behind this guard.
     pub(super) has_warned_of_blocking: bool,
     pub(super) work: WorkState,
@@ -75,7 +75,7 @@ impl SharedState {
             is_abandoned: false,
             loss_reported: LossReported::default(),
             deleter: None,
-            has_task_seen_doubt: false,
+            was_ever_in_doubt: false,
             has_warned_of_blocking: false,
             work: WorkState::default(),
         }

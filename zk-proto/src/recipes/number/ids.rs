@@ -35,7 +35,7 @@ use crate::recipes::update::Outcome;
 pub struct IdAllocator {
     number: AtomicNumber,
     block: NonZeroU32,
-    /// The rest of the last block. The next one must not begin before its end.
+    /// The unused numbers of the last block. The next block must not begin before `left.end`.
     left: Range<i64>,
     /// Whether the stored number was below the end of the last block when it was last seen.
     went_back: bool,

@@ -60,9 +60,10 @@ impl WriteGuard {
         // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
         // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
-        // Normally the same number, but one less if the counter is stuck at `i32::MAX`.
+        // If the counter is stuck at `i32::MAX`, the waiters have that number too, so the reader
+        // takes one less to stay ahead.
         let reader_number = number.after_downgrade();
-        // Creates only the handle, which inherits the writer's fencing token.
+        // This sends no request yet. The handle inherits the writer's fencing token.
         let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));
         loop {
             let mut create = Create2::new(read_node.path(), &*readers.data);

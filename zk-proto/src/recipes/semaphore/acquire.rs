@@ -12,8 +12,8 @@
 //! prevents a deadlock: with a maximum of 4, two callers that want 3 leases each could otherwise
 //! take 2 each, and wait for each other.
 //!
-//! A call for 5 leases under a changeable maximum of 3 waits for a change before step 1. If it held
-//! the lock meanwhile, it would block calls for fewer leases.
+//! If the maximum is stored in a node, it can change. A call for 5 leases under a maximum of 3
+//! waits for that before step 1, because holding the lock would block calls for fewer leases.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
 //! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
@@ -43,7 +43,7 @@ use crate::{
     },
 };
 
-/// Ends a call if another client keeps deleting its nodes. The limit applies to each session.
+/// How often a call restarts after [`Attempt::Interrupted`] in one session, before it fails.
 const MAX_RESTARTS: usize = 16;
 
 /// Lease nodes, and the maximum under which they were granted.
@@ -102,6 +102,7 @@ impl Semaphore {
         self.check_stored_maximum().await?;
         match when_busy {
             WhenBusy::Wait => {
+                // A call for one lease cannot block a smaller call.
                 if count > 1 && self.wait_if_maximum_too_low(session, count).await? {
                     return Ok(Attempt::MaximumChanged);
                 }
@@ -119,8 +120,8 @@ impl Semaphore {
             SemaphoreLayout::Curator => self.create_then_wait(&lock.own, count, when_busy).await?,
             SemaphoreLayout::Kazoo => self.wait_then_create(&lock.own, count, when_busy).await?,
         };
-        // `lock` may also have a watcher on its node. Keep that until this delete has fired the
-        // watch: dropping it earlier would cost a request to remove the watch.
+        // Delete the node before the rest of `lock` is dropped. The delete fires any watch that
+        // `lock` has on the node, which saves a request to remove that watch.
         lock.own.delete().await?;
         // The delete also succeeds if the session has ended, and then the leases are gone too.
         if self.lock_queue.client.session() != Some(session) {
@@ -138,12 +139,12 @@ impl Semaphore {
         if !self.snapshot(session).await?.has_room(count) {
             return Ok(Some(Attempt::Busy));
         }
-        let lock_free_limit = match self.max {
+        let holder_limit = match self.max {
             // `None` for kazoo's layout, which has no sequence numbers to show the older nodes.
             Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
             Maximum::Fixed(_) | Maximum::Node(_) => None,
         };
-        let Some(limit) = lock_free_limit else { return Ok(None) };
+        let Some(limit) = holder_limit else { return Ok(None) };
         self.try_one_lease(session, limit).await.map(Some)
     }
 
@@ -153,7 +154,7 @@ impl Semaphore {
         if self.lock_queue.is_busy().await? {
             return Ok(Attempt::Busy);
         }
-        // Create no node if this client's concurrent tries are enough to take all leases.
+        // Give up early if this client already has as many tries in progress as there are leases.
         let Some(pending) = PendingTry::begin(&self.lock_queue.client, session, &self.leases_path, limit.max_holders)
         else {
             return Ok(Attempt::Busy);
@@ -276,11 +277,11 @@ impl Semaphore {
     }
 
     async fn create_leases(&self, session: SessionId, count: usize) -> Result<Vec<OwnNode>, Error> {
-        let mut leases = Vec::with_capacity(count);
+        let mut creates = Vec::with_capacity(count);
         for _ in 0..count {
-            leases.push(self.create_lease(session));
+            creates.push(self.create_lease(session));
         }
-        join_all(leases).await.into_iter().collect()
+        join_all(creates).await.into_iter().collect()
     }
 
     async fn create_lease(&self, session: SessionId) -> Result<OwnNode, Error> {

@@ -52,8 +52,8 @@ impl<T> Observable<Published<T>> {
     /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
     /// or `ReplyTooLarge`, which waiting is unlikely to fix.
     ///
-    /// An error from before this call may be outdated. `retry_trigger` gives the cache time to
-    /// retry before such an error is returned.
+    /// If that error dates from before this call, the cause may be fixed by now. So `retry_trigger`
+    /// first gives the cache time to read again.
     pub(in crate::recipes) async fn ready(
         &self,
         client: &Client,

@@ -77,7 +77,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ValueCodec for Jso
     type Value = T;
 
     fn read(&self, data: &Bytes) -> Result<T, CodecError> {
-        serde_json::from_slice(&utf_8(data).map_err(CodecError::new)?).map_err(redacted_error)
+        serde_json::from_slice(&to_utf8(data).map_err(CodecError::new)?).map_err(redacted_error)
     }
 
     /// # Panics
@@ -100,7 +100,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
         let mut fields = Map::new();
         for (key, data) in settings {
             let invalid = |reason: &dyn fmt::Display| CodecError::new(format!("{}: {reason}", key.escape_debug()));
-            let text = utf_8(data).map_err(|reason| invalid(&reason))?;
+            let text = to_utf8(data).map_err(|reason| invalid(&reason))?;
             // Only syntax errors are possible here, and they quote no data.
             let value: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
             fields.insert(key.clone(), value);
@@ -126,7 +126,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
 }
 
 /// Returns the text in UTF-8 without a byte-order mark.
-fn utf_8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
+fn to_utf8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
     if is_gzip(data) {
         return Err(
             "the data is gzip, as Curator's `compressed()` writes it: read it with the codec `Gzip` (feature `gzip`)",
@@ -145,13 +145,13 @@ fn utf_8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
 /// `invalid type: string, expected u32`.
 fn redacted_error(error: Error) -> CodecError {
     let text = error.to_string();
-    let prefix = ["invalid type: ", "invalid value: "].iter().find(|begin| text.starts_with(**begin));
+    let prefix = ["invalid type: ", "invalid value: "].iter().find(|prefix| text.starts_with(**prefix));
     // Search from the end, because the value itself may contain ", expected ".
     match (prefix, text.rfind(", expected ")) {
-        (Some(begin), Some(end)) => {
-            let found = &text[begin.len()..end];
+        (Some(prefix), Some(end)) => {
+            let found = &text[prefix.len()..end];
             let kind = found.split(['`', '"']).next().unwrap_or_default().trim_end();
-            CodecError::new([begin, kind, &text[end..]].concat())
+            CodecError::new([prefix, kind, &text[end..]].concat())
         }
         _ => CodecError::new(text),
     }

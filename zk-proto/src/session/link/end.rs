@@ -13,16 +13,16 @@ use crate::session::{
 
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn end(&mut self, end: End) {
-        // While closing, an expiry may only mean that the reply to the close request was lost.
+        // If the reply to `closeSession` is lost, the next server reports the session as expired.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
-        // An expiry or rejection gets a loss report (`last_loss`), which is built from the record
-        // of the disconnect. A link that is still up has no such record yet, so add one.
+        // `Session::last_loss` explains a lost session from the record of its last disconnect. If
+        // the connection is still open, there is no such record yet, so add one.
         if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
         self.history.end_outage(Some(end), self.now);
         let old_phase = self.enter(Phase::Ended(end));
-        self.fail_open_requests(old_phase, end);
+        self.fail_pending_requests(old_phase, end);
         self.stats.note_outage_end(self.now);
         if matches!(end, End::Expired | End::Rejected) {
             self.stats.expired += 1;
@@ -31,7 +31,7 @@ impl<T, W: Clone> Session<T, W> {
         self.set_state(State::Ended(end));
     }
 
-    fn fail_open_requests(&mut self, old_phase: Phase<T>, end: End) {
+    fn fail_pending_requests(&mut self, old_phase: Phase<T>, end: End) {
         let ended = |sent| RequestError::Ended { end, sent };
         if let Phase::Ready(ready) = old_phase {
             let sent = Sent::Perhaps;
@@ -58,17 +58,16 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // The statistics count a write as *abandoned* if it fails after a call of `close`. Internal
-        // requests do not count, nor do writes that a recipe will retry.
-        let is_given_up = !self.may_be_retried(&entry, error) && !matches!(entry.owner, Owner::Session(_));
-        if is_given_up {
+        // The metric `abandoned_writes` counts writes that fail for good after a call of `close`.
+        let is_internal = matches!(entry.owner, Owner::Session(_));
+        if !self.may_be_retried(&entry, error) && !is_internal {
             self.count_if_abandoned(entry.op);
         }
         if let Some(watch) = entry.watch() {
+            // This may leave the server with a watch on the same path that no caller needs.
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
-        // If the request had a deadline, that can now be pruned.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);

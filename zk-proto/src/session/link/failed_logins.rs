@@ -35,9 +35,9 @@ impl<T, W: Clone> Session<T, W> {
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
-        // Early in an outage, attempts have short timeouts, so a login that is only slow fails too.
-        // These failures do not count. `time_left` runs out even though handshakes succeed, because
-        // only a successful login ends the outage.
+        // While the session has `time_left`, the client shortens its attempts, so a login can fail
+        // just because it is slow. Ignore those failures. A handshake without a login does not
+        // reset `time_left`, so it does run out.
         if self.liveness.time_left(self.now).is_some() {
             return None;
         }
@@ -55,9 +55,9 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether the session may own ephemeral nodes, and would never give up by itself.
     fn may_block_others_forever(&self) -> bool {
-        // A session that was never connected owns no nodes, unless it resumes another process's.
-        let resume_ticket = &self.config.credentials;
-        let is_new = self.state == State::Connecting && resume_ticket.is_none();
+        // `credentials` are the id and password of another process's session, which may own nodes.
+        let is_taken_over = self.config.credentials.is_some();
+        let is_new = self.state == State::Connecting && !is_taken_over;
         !is_new && self.may_have_ephemerals() && self.config.give_up_after.is_none()
     }
 }

@@ -35,8 +35,7 @@ pub(in crate::session) struct Identity {
     pub(crate) password: Secret,
     /// The shortest timeout that a server has granted to the session.
     pub(crate) timeout: Duration,
-    /// Whether a writable server knows the session. All other servers refuse a session that only a
-    /// read-only server knows.
+    /// False if a read-only server has created the session, because no other server knows it then.
     pub(crate) is_resumable: bool,
     /// Whether the session is local to the current server (`localSessionsEnabled`). The client
     /// infers that when one server refuses the session and another then resumes it.
@@ -56,8 +55,8 @@ pub(in crate::session) enum HandshakeOutcome {
     Accepted {
         identity: Identity,
         read_only: bool,
-        /// Whether the response lacks a field that every ZooKeeper since 3.4 sends. The server is
-        /// then another implementation, or very old.
+        /// Whether the response lacks the `readOnly` field. The server is then another
+        /// implementation, such as ClickHouse Keeper, or older than ZooKeeper 3.4.
         is_keeper_like: bool,
     },
     Expired,
@@ -135,7 +134,6 @@ pub(in crate::session) fn response(
             id: response.session_id,
             password: response.passwd.detach(),
             timeout,
-            // Writable servers know the session unless a read-only server has created it.
             is_resumable: !read_only || to_resume.is_some(),
             // The caller sets this, from the earlier connection attempts.
             is_local: false,

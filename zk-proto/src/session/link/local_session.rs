@@ -69,9 +69,8 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether this disconnect means that step 3 has failed, so that B's answer stands.
     pub(super) fn has_expiry_check_failed(&self, cause: &DisconnectReason) -> bool {
-        // `is_returning` is already set when step 2 disconnects from B, which must not count as a
-        // failure of A. Only that disconnect has this cause: if A does not know the session either,
-        // `handle_unknown_session` ends the session instead.
+        // Step 2 sets `is_returning`, and then disconnects from B with `UNKNOWN_SESSION`. That is
+        // not a failure of A. A never causes this disconnect: its refusal ends the session at once.
         let is_leaving_other_server = *cause == UNKNOWN_SESSION;
         self.is_returning_to_last_server() && self.phase.attempt().is_some() && !is_leaving_other_server
     }

@@ -47,7 +47,7 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 /// to succeed.
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
-/// The minimum time limit for an attempt at the only server, or at one that is not silent (500 ms).
+/// The minimum time limit for an attempt (500 ms). Only a silent server among several gets less.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// The maximum to which a slow network raises an attempt's time limit (1 s).
@@ -81,12 +81,12 @@ pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(4
 /// `docs/guarantees.md`, section "Outages", assumes that connecting takes at most this long.
 pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
-// Guards limit an attempt at the only server to `max(their time left - reserve, minimum)`.
-
-/// The reserve (500 ms), which leaves time for one more attempt.
+/// With a single server, an attempt ends this long before the guards expire (500 ms), which leaves
+/// time for one more attempt.
 pub(super) const SINGLE_SERVER_GUARD_RESERVE: Fraction = MIN_ATTEMPT;
 
-/// The minimum (2.5 s). The server may just be slow, and no other could use the saved time.
+/// Guards never shorten an attempt at a single server below this (2.5 s). The server may just be
+/// slow, and there is no other to try.
 pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
 
 // After a takeover: the client resumes a session of another process. It does not know how much time

@@ -16,7 +16,7 @@ pub(super) const BASE_ROUND: usize = 0;
 pub(super) const DOUBLE_ROUND: usize = 1;
 pub(super) const LONGEST_ROUND: usize = 3;
 
-/// Each server's share even if there are many, unless the session timeout is too short.
+/// The minimum share of a server. The maximum, a quarter of the session timeout, takes precedence.
 const MIN_SHARE: Duration = Duration::from_secs(1);
 
 /// The minimum timeout in the longest round: a dead name server delays a lookup by 5 s.
@@ -31,8 +31,8 @@ const MAX_DOUBLINGS: u32 = 10;
 
 /// Returns how long an attempt in this `round` may take, until its connection is ready.
 pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, round: usize) -> Duration {
-    // The client leaves a silent server after two thirds of the timeout. A share must be shorter
-    // than the remaining third, in case the next server accepts and is silent too.
+    // The client leaves a silent server after two thirds of the timeout, so one third remains for
+    // reconnecting. A share is at most a quarter, so that one attempt cannot use up that third.
     let max_share = session_timeout / 4;
     let equal_share = session_timeout / u32::try_from(servers.max(1)).unwrap_or(u32::MAX);
     let share = equal_share.max(MIN_SHARE).min(max_share);
@@ -44,10 +44,9 @@ pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: 
     config.link_timeout.unwrap_or(default).max(Duration::from_millis(1))
 }
 
-/// Returns how long a server that has accepted the connection may be silent before the client tries
-/// another of its name's `addresses`. The time doubles each time that all were tried: with three
-/// addresses, dials 1 to 3 get 0.5 s, and dials 4 to 6 get 1 s. `None` if there is no other
-/// address.
+/// Returns how long to wait for a silent server before trying the next of its host name's
+/// `addresses`, or `None` if there is no other. The time doubles after each pass over them: with
+/// three addresses, dials 1 to 3 get 0.5 s, and dials 4 to 6 get 1 s.
 pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> {
     if addresses <= 1 {
         return None;

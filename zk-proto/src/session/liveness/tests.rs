@@ -18,9 +18,9 @@ fn at(millis: u64) -> Instant {
 }
 
 fn connected(confirmed_by: ConfirmedBy) -> Liveness {
-    let margin = None;
+    let default_margin = None;
     let round_trip = 0;
-    connected_with(confirmed_by, margin, round_trip)
+    connected_with(confirmed_by, default_margin, round_trip)
 }
 
 /// Returns a session that has connected in two round trips: one for TCP before time 0, and one for
@@ -43,6 +43,7 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
     use {ConfirmedBy::*, ErrorCode::*, Message::*};
     #[derive(Clone, Copy, Debug)]
     struct Case {
+        /// The rule before the reply. The reply can change it to `after`.
         before: ConfirmedBy,
         message: Message,
         error: ErrorCode,
@@ -58,11 +59,10 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         // sent the `sync`, that is an error like any other.
         Case { before: AnyReply, message: Sync, error: ThrottledOp, confirms: true, after: AnyReply },
         // But the periodic `sync` is there to check that the server has a leader. If it is
-        // throttled, that check is missing, so the rule changes.
-        //
-        // This last reply still confirms the session: the margin covers this `sync` interval.
+        // throttled, that check is missing, so the rule changes. The new rule applies only from the
+        // next reply on, because the margin is long enough to cover one `sync` interval.
         Case { before: AnyReply, message: PeriodicSync, error: ThrottledOp, confirms: true, after: SyncOrWrite },
-        // Later replies do not count until a `sync` or a write succeeds, which needs the leader.
+        // Then replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: SyncOrWrite, message: PeriodicSync, error: ThrottledOp, confirms: false, after: SyncOrWrite },
         Case { before: SyncOrWrite, message: Ping, error: Ok, confirms: false, after: SyncOrWrite },
         Case { before: SyncOrWrite, message: Read, error: Ok, confirms: false, after: SyncOrWrite },
@@ -113,9 +113,9 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
         // timeout.
         Case { has_guards: true, margin: None, round_trip: 1_500, leave_at: 1_500 + 4_000 },
         Case { has_guards: true, margin: Some(5_000), round_trip: 300, leave_at: 300 + 4_000 },
-        // The limit of 8 s shrinks by as much as the margin exceeds its default, so that it stays
-        // within the validity. That applies to every client. This margin is capped at half the
-        // timeout (6 s), which is 3 s above the default.
+        // A larger margin ends the validity earlier, so even a client without guards leaves
+        // earlier. A margin of 11 s is capped at 6 s (half the timeout), which is 3 s more than the
+        // default.
         Case { has_guards: false, margin: Some(11_000), round_trip: 0, leave_at: 8_000 - 3_000 },
     ];
     for row @ Case { has_guards, margin, round_trip, leave_at } in table {
@@ -154,10 +154,9 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
     }
 }
 
-/// A [`Lapse`] says why guards were lost. None is lost here: `why_unconfirmed` returns the
-/// reason that the client would report if they were.
+/// `why_unconfirmed` returns the reason that the client would report if it lost its guards now.
 #[test]
-fn the_reason_for_a_loss_on_an_open_connection_follows_from_which_replies_confirm() {
+fn while_connected_the_reason_for_lost_guards_depends_on_the_confirmation_rule() {
     let table = [
         // Replies confirm the session, so guards can be lost only if the replies come too late.
         (ConfirmedBy::AnyReply, Lapse::Late),
@@ -176,7 +175,7 @@ fn the_reason_for_a_loss_on_an_open_connection_follows_from_which_replies_confir
 }
 
 #[test]
-fn an_outage_keeps_its_beginning_and_its_cause() {
+fn a_second_disconnect_keeps_the_start_and_cause_of_the_outage() {
     let mut liveness = connected(ConfirmedBy::AnyReply);
 
     // The client leaves a server that has stopped answering. Then its next connection fails too.

@@ -38,8 +38,8 @@ fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
     }
 }
 
-/// Dials that have each failed after a millisecond, without an error text. The `stage` alone then
-/// decides whether they count as failed lookups, refusals or closed handshakes.
+/// `times` dials that have each failed after a millisecond. Depending on `stage`, they count as
+/// failed lookups, refused connects or closed handshakes.
 fn quick_failures(server: &str, stage: Stage, times: u32) -> FactKind {
     let server = Server::new(server, 1);
     let reason = Hangup;
@@ -76,9 +76,11 @@ fn diagnose_until(facts: &[Fact], lost: &LostLink, until: Instant) -> Verdict {
 
 #[test]
 fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
-    let verdict = |unacknowledged, retransmissions| {
-        // The last acknowledgement was 4 s before the disconnect.
-        let delivery = Delivery { unacknowledged, retransmissions, last_acknowledged: SECOND * 4 };
+    // The last acknowledgement was 4 s before the disconnect.
+    let all_acknowledged = Delivery { unacknowledged: 0, retransmissions: 0, last_acknowledged: SECOND * 4 };
+    let sent_once = Delivery { unacknowledged: 12, ..all_acknowledged };
+    let retransmitted = Delivery { retransmissions: 4, ..sent_once };
+    let verdict = |delivery| {
         let lost = LostLink { delivery: Some(delivery), ..lost(Silence, at(14)) };
         diagnose_until(&[], &lost, at(14))
     };
@@ -86,11 +88,14 @@ fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
     let silent = SECOND * 4;
 
     // TCP acknowledgements prove that the host is reachable, and unanswered retransmissions that it
-    // is not. 12 and 4 are arbitrary.
-    assert_eq!(verdict(0, 0), Verdict::certain(LossCause::ServerSilent { server: server.clone(), silent }));
-    assert_eq!(verdict(12, 4), Verdict::certain(LossCause::ServerUnreachable { server: server.clone(), silent }));
+    // is not.
+    assert_eq!(verdict(all_acknowledged), Verdict::certain(LossCause::ServerSilent { server: server.clone(), silent }));
     assert_eq!(
-        verdict(12, 0),
+        verdict(retransmitted),
+        Verdict::certain(LossCause::ServerUnreachable { server: server.clone(), silent })
+    );
+    assert_eq!(
+        verdict(sent_once),
         Verdict::likely(LossCause::ServerSilent { server, silent }),
         "the bytes were just sent, or the server's buffer is full"
     );
@@ -117,11 +122,11 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
-    // Two of three servers are a majority. The client blames the quorum only for an outage that
-    // uses up a substantial part of the timeout: at least a third, or 2 s.
+    // Two of three servers are a majority. The client blames the quorum if the outage lasts at
+    // least 2 s, a third of the timeout. This one lasts 9 s.
     assert_eq!(cause(&["b", "a"], 20), "no-quorum");
     // Here the client has reconnected at once, so "c" must have been serving.
-    assert_eq!(cause(&["b", "a"], 11), "server-closed", "the third one serves");
+    assert_eq!(cause(&["b", "a"], 11), "server-closed");
 }
 
 #[test]
@@ -165,7 +170,8 @@ fn a_server_that_closes_connections_proves_nothing_about_the_others() {
         diagnose_until(&facts, &lost, at(12)).cause.name()
     };
 
-    // Only the lost server has failed. That describes the ensemble only if it has no other server.
+    // Only "b" has failed. With three servers, the client blames just "b". With one, "b" is the
+    // whole ensemble.
     assert_eq!([3, 1].map(cause_with_servers), ["server-closed", "handshakes-closed"]);
 }
 
@@ -236,7 +242,7 @@ fn lost_packets_do_not_prove_that_the_network_is_lost_if_a_server_was_not_tried(
 }
 
 #[test]
-fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections() {
+fn failed_lookups_are_the_cause_if_they_clearly_outnumber_closed_handshakes() {
     // "b" closes two handshakes, and the name lookup of "c" fails with an error.
     let cause = |failed_lookups, is_outage_over| {
         let lost = LostLink { is_outage_over, ..lost(Hangup, at(11)) };
@@ -246,9 +252,11 @@ fn an_error_is_the_cause_if_it_is_clearly_more_frequent_than_closed_connections(
     let while_disconnected = |failed_lookups| cause(failed_lookups, false);
     let after_reconnect = |failed_lookups| cause(failed_lookups, true);
 
-    // Servers are dialled in turn, so a lead of one (3 to 2) may only reflect their order.
+    // Servers are dialled in turn, so 3 failed lookups against 2 closes may only mean that "c" came
+    // first. It takes 4 to blame the lookup.
     assert_eq!([3, 4].map(while_disconnected), ["handshakes-closed", "lookup-failed"]);
-    // "a" has failed no dial, and may have been reachable all along.
+    // After a reconnect, the client blames only the original disconnect: no dial of "a" has failed,
+    // so "a" may have been reachable all along.
     assert_eq!(after_reconnect(4), "server-closed");
 }
 

@@ -35,7 +35,7 @@ fn assert_linear(work: impl Fn(&mut Registry<()>, usize)) {
         assert_eq!(registry.len(), 0);
         VISITS.take()
     });
-    assert!(many < 12 * few, "{few} visits, then {many}");
+    assert!(many < 12 * few, "not linear: {few} visits for 200 watches, {many} for 2,000");
 }
 
 #[test]
@@ -60,6 +60,7 @@ fn dropping_a_watch_before_its_reply_costs_the_same_beside_any_number_of_others(
         for id in ids.iter().rev() {
             _ = registry.give_up(*id);
         }
+        // The registry keeps a dropped watch until its reply arrives.
         for id in ids {
             registry.confirm(id, WatchKind::Data, Zxid(1));
         }

@@ -32,8 +32,8 @@ fn the_list_follows_servers_that_join_and_leave() {
 /// Each server has its own copy of the configuration, in which it may list itself under a local
 /// address. The client reads the copies of `a`, `b` and `c` in turn.
 ///
-/// In its own copy, `a` appears as `own`. The address `a` stays on the list anyway, because it is
-/// a seed that has never been a member.
+/// The first copy does not list the host `a`. It stays in the list anyway, because at that point it
+/// is a seed that has never been a member.
 #[test]
 fn copies_that_differ_between_servers_never_take_a_server_off_the_list() {
     struct Case<'a> {
@@ -76,7 +76,7 @@ fn an_outdated_version_is_ignored() {
 }
 
 #[test]
-fn the_others_stay_when_the_only_seed_leaves() {
+fn members_keep_their_ports_when_the_only_seed_leaves() {
     struct Case<'a> {
         seeds: &'a str,
         lines: [&'a str; 3],
@@ -149,7 +149,7 @@ fn a_tls_client_avoids_plain_ports_unless_its_seed_opts_out() {
 }
 
 #[test]
-fn ports_are_those_that_clients_use() {
+fn the_seeds_decide_the_ports_of_the_members() {
     struct Case<'a> {
         seeds: &'a str,
         config: &'a str,
@@ -167,7 +167,7 @@ fn ports_are_those_that_clients_use() {
         // Members inherit the scheme too.
         Case { seeds: "tls://zk1:2181", config: old, expected: "tls://zk1:2181,tls://zk2:2181" },
         Case { seeds: "tls://zk1:2281", config: old, expected: "tls://zk1:2281,tls://zk2:2281" },
-        // No member has a known TLS port.
+        // No member has a known TLS port, so the configuration is ignored.
         Case { seeds: "tls://balancer:443", config: old, expected: "" },
         // A seed with a listed TLS port, or with `tls://`, selects the TLS ports.
         Case { seeds: "zk1:2281", config: new, expected: "zk1:2281,zk2:2281" },

@@ -47,7 +47,7 @@ fn every_loss_is_final_except_the_presumed_loss_of_a_leader() {
         Case { status: old_doubt, policy: Recover, expected: [held, new_doubt, presumed, over, removed] },
         // The policies differ only after a presumed loss.
         Case { status: presumed, policy: StayLost, expected: [presumed; 5] },
-        // For a leader, the observation still decides, so even a new deadline ends the loss.
+        // A leader can recover, so it reacts to each observation as if it were not lost.
         Case { status: presumed, policy: Recover, expected: [held, new_doubt, presumed, over, removed] },
         // The node is certainly gone, so even a leader cannot recover.
         Case { status: over, policy: StayLost, expected: [over; 5] },

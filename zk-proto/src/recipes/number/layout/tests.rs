@@ -7,7 +7,7 @@ use super::{NumberLayout::*, *};
 const LAYOUTS: [NumberLayout; 3] = [CuratorLong, CuratorInt, Decimal];
 
 #[test]
-fn each_layout_reads_what_it_writes_and_what_others_write() {
+fn each_layout_round_trips_and_decodes_known_data() {
     struct Case<'a> {
         layout: NumberLayout,
         data: &'a [u8],
@@ -16,7 +16,7 @@ fn each_layout_reads_what_it_writes_and_what_others_write() {
     for layout in LAYOUTS {
         assert_eq!(layout.decode(b""), Some(0), "{layout:?}");
         for number in [0, 1, -1, 258, i64::from(i32::MIN), i64::from(i32::MAX)] {
-            let written = layout.encode(number).expect("there is room");
+            let written = layout.encode(number).expect("every layout can store an i32");
             assert_eq!(layout.decode(&written), Some(number), "{layout:?}");
         }
     }

@@ -70,8 +70,8 @@ impl Store {
                 }
                 Err(error) => return Err(error),
             }
-            // Events precede replies. So after one read, the list has all entries that were put
-            // before the take began. Entries that were put later need not go first.
+            // Check only once. Watch events precede replies, so after one read the list has every
+            // entry that existed when the take began. Newer entries need not go first.
             checks_overtaking = false;
         }
     }

@@ -71,7 +71,8 @@ impl Store {
         Ok(match tracker.resend_delete(&self.client, session, item.path(), item.version(), exists).await? {
             Verdict::Applied(()) => DeleteOutcome::Done,
             Verdict::NotApplied => DeleteOutcome::Retry,
-            // The entry cannot be read or deleted, or any consumer may have deleted it.
+            // `MayLand`: the lost delete may still arrive. `Unknown`: the entry cannot be read, or
+            // is gone and any consumer may have deleted it.
             Verdict::MayLand(_) | Verdict::Unknown => DeleteOutcome::Unknown,
         })
     }

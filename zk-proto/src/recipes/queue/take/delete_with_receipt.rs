@@ -68,7 +68,7 @@ impl Store {
         let guid = Guid::new(&self.client, session).dashed();
         let entry = DeletedEntry {
             path: item.path().to_string(),
-            // For a new name if the old path is taken. The label is a priority, due time or id.
+            // Used if `path` is taken at the put-back. Keeps the label (priority, due time or id).
             fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
             parent_mode: self.name_format.parent_mode(),
             parent_acl: self.acl.clone(),
@@ -98,8 +98,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // If the session has many ephemeral nodes, this deletes the receipt ahead of the
-                // send queue. Otherwise it does nothing, so the guard must delete the receipt too.
+                // The guard deletes the receipt in any case. If the session has many ephemeral
+                // nodes, this sends an extra delete first, so that receipts do not pile up.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -164,7 +164,7 @@ impl Store {
         }
     }
 
-    /// Removes the cause of `error`, with which a resend has failed.
+    /// Decides whether to resend again after a resend has failed with `error`.
     async fn prepare_resend(&self, error: Error, receipts_path: &str) -> Result<AfterFailure, Error> {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(AfterFailure::Stop),

@@ -1,6 +1,5 @@
 //! Takes an item from a queue: chooses an *entry* (the node that stores an item), waits for one if
-//! necessary, and [deletes](one_entry) it. Work queues take their items in a different way.
-//! A delayed entry can be taken only once it is *due*.
+//! necessary, and [deletes](one_entry) it. A delayed entry can be taken only once it is *due*.
 //!
 //! * For a short queue, each take [reads the child list](uncached).
 //! * For a long queue, that would be too expensive. The client [caches](cached)
@@ -26,7 +25,7 @@ pub(super) use options::{TakeOptions, WallClock, unix_millis};
 pub(super) use wait_limit::WaitLimit;
 
 /// The longest time that a consumer waits for an entry to become due before it reads the wall clock
-/// again, because the clock may have been set.
+/// again, because the clock may have jumped.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The result of trying the entries of one list, without waiting for new ones.

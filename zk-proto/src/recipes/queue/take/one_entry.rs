@@ -69,7 +69,7 @@ impl Store {
             if is_overtaken() {
                 return Ok(TakeOutcome::Overtaken);
             }
-            // The ACL serves only to undo the delete, so a failure to read it matters only now.
+            // The ACL is needed only to undo the delete, so the returns above ignore its error.
             let acl = acl?;
             match self.delete_entry(session, &item, acl, wait_limit).await? {
                 DeleteOutcome::Done => return Ok(TakeOutcome::Taken(item)),
@@ -108,7 +108,7 @@ impl Store {
             return deleted;
         }
         // The time is up, but the server may have deleted the entry already. Dropping `deleting`
-        // would recreate it in the background, which needs the session. If that expired, the item
+        // would recreate the entry in the background, but if the session expired first, the item
         // would be lost without notice. So keep waiting for the result.
         first! {
             deleted = deleting => deleted,

@@ -36,8 +36,8 @@ impl Store {
         self.wait_until_changed_or_due(watcher.changed(), until_due, limit).await
     }
 
-    /// Takes one of the listed entries, in the session of the list. `NoneDue` holds the time until
-    /// the first entry is due, or `None` for an empty queue.
+    /// Takes one of the entries `names`, which were listed in `session`. `NoneDue` holds the time
+    /// until the first entry is due, or `None` for an empty queue.
     pub(super) async fn take_from_child_list(
         &self,
         session: SessionId,
@@ -56,15 +56,15 @@ impl Store {
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         // Start at a random entry near the head, so that consumers collide less often.
         for entry in with_random_start(&self.client, &entries[..due_count], options.head_candidates) {
-            // Only a cached list can learn of a more urgent entry during the take.
+            // This list is a snapshot, so it never shows that a more urgent entry has arrived.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The list is outdated, and with priorities or delays a new entry may come first.
                 Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
-                // The queue is long, so switch to a cached list. This loop spends a round trip on
-                // each deleted entry, and other consumers take the next ones meanwhile.
+                // The queue is long, so retry with a cached list. This loop could fall behind other
+                // consumers, because it spends a round trip on each entry that they took.
                 Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),

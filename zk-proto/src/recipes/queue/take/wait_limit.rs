@@ -44,7 +44,8 @@ impl WaitLimit {
         .await
     }
 
-    /// As `timeout`, but fails with a "not applied" error. For steps that delete no entry.
+    /// As `timeout`, but fails if the time is up. The error says that nothing was applied, so
+    /// `future` must not take an item.
     pub(super) async fn timeout_as_error<T>(
         &mut self,
         future: impl Future<Output = Result<T, Error>>,

@@ -83,7 +83,7 @@ pub(crate) fn record_created_nodes(
 /// search has to read the data of the session's nodes there.
 pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &str) {
     let Some(parent) = path::parent(path) else { return };
-    // The zxids only decide which place a full ledger forgets first.
+    // The search ignores these zxids. They only decide which entry a full ledger evicts first.
     record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
 }
 

@@ -29,7 +29,7 @@ use crate::{
 
 pub(super) fn delete_orphans_task(client: Background) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
-        // The next connection starts another task, which also makes up for any error of this one.
+        // Ignore errors, and stop at a reconnect, because each new connection starts a new search.
         let mut connections = client.connection_count();
         first! {
             _ = delete_orphans(&client) => {},
@@ -56,8 +56,8 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // If all released nodes had a tag and are below a few parents, it is enough to list those.
-    // But a list shows only names, and a work queue has its tags in the data.
+    // The scope is `Below` if all released nodes had a tag and share a few parents. Listing those
+    // parents is then enough, except for a work queue, whose tags are in the nodes' data.
     if let SearchScope::Below(parents) = client.with_ledger(|ledger| ledger.search_scope.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -95,7 +95,7 @@ async fn unowned_below(client: &Client, session: SessionId, parents: &[String]) 
     Ok(unowned)
 }
 
-/// Returns what to delete if a node of the session is a recipe's, and has no owner.
+/// Returns the node to delete if a recipe has created the one at `path`, and no guard owns it.
 async fn identify_orphan(client: &Client, session: SessionId, path: String) -> Result<Option<NodeToDelete>, Error> {
     // The tag is in the node's name.
     if is_tagged_and_unowned(client, &path, path::name(&path)) {
@@ -119,7 +119,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
     Ok(Some(NodeToDelete::by_zxid(client, path, reservation)))
 }
 
-/// The expected tag depends on the parent of `path`.
+/// Returns whether the node at `path` has this client's tag, but no guard owns it.
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
         // The ledger has names without their sequence numbers, which follow the tag.

@@ -3,7 +3,7 @@
 //! An *attempt* (or dial) tries to connect to one server, and a *round* is one attempt at each. A
 //! server is *silent* if its last attempt got no answer. The client plans with a *budget*: the time
 //! left, minus a reserve of 1 s for clock differences and delayed replies. The *interval* from one
-//! round's start to the next is half of the budget, so that there is still time for that round.
+//! round's start to the next is half of the budget, so that another round still fits.
 //!
 //! Comments give the values of the constants in `timeout_fractions` for a [`TIMEOUT`] of 16 s.
 
@@ -60,7 +60,7 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
 fn the_next_round_starts_within_half_of_the_budget() {
     let round_took = |millis| Round::Over { took: Duration::from_millis(millis) };
 
-    // The interval is 6 s, so the ordinary back-off of 5 s fits, and is used unchanged.
+    // The interval is (13 - 1) / 2 = 6 s, so the ordinary back-off of 5 s is unchanged.
     assert_backoff(time_left(13_000), round_took(0), 5_000..=5_000);
     // With 5 s left, the budget is 4 s and the interval 2 s.
     assert_backoff(time_left(5_000), round_took(0), 1_000..=2_000);
@@ -82,7 +82,7 @@ fn backoffs_within_a_round_share_a_quarter_of_the_interval() {
 }
 
 #[test]
-fn an_ordinary_pause_that_is_short_enough_is_kept() {
+fn a_backoff_within_the_limit_is_unchanged() {
     let round = Round::Over { took: Duration::ZERO };
     let backoff = |ordinary| time_left(0).backoff(ordinary, round, &mut Rng::new([1; 32]));
     // Even with no time left, a back-off may last `MIN_ROUND_INTERVAL`, which is 800 ms.
@@ -112,7 +112,7 @@ fn silent_servers_together_use_up_no_more_than_one_part() {
 /// No other server needs time, so the only one gets a long attempt, in case it is slow. That
 /// attempt ends early enough for a few short retries.
 #[test]
-fn the_only_server_gets_all_but_the_time_for_three_more_dials() {
+fn an_attempt_at_the_only_server_leaves_time_for_three_retries() {
     for is_silent in [false, true] {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
@@ -146,7 +146,7 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
             // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
             // is 86 % in all.
             assert!(round_duration <= TIMEOUT * 9 / 10, "{servers} servers: {round_duration:?}");
-            assert!(attempt(0) == TIMEOUT / 2, "a slow server is reached");
+            assert!(attempt(0) == TIMEOUT / 2, "the favoured server should get half the timeout");
         }
     }
 }
@@ -155,7 +155,7 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
 /// process last reached a server, so far less than 16 s may be left. The attempt and the back-off
 /// are therefore each limited to a quarter of the timeout.
 #[test]
-fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
+fn a_takeover_limits_the_attempt_and_the_backoff() {
     let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
     let taken_over = TimeLeft { is_taken_over: true, ..time_left(16_000) };
     let attempt = taken_over.attempt_timeout(only, FAST_CONNECT);

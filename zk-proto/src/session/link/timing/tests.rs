@@ -49,7 +49,7 @@ fn a_configured_limit_is_never_zero() {
     let config = Config { link_timeout: Some(Duration::ZERO), ..config() };
     let servers = 3;
     let timeout = Duration::from_secs(30);
-    assert_eq!(link_timeout(&config, timeout, servers, BASE_ROUND), Duration::from_millis(1), "time must pass");
+    assert_eq!(link_timeout(&config, timeout, servers, BASE_ROUND), Duration::from_millis(1));
 }
 
 /// Successive rounds get 1, 2, 1 and 4 times a server's share, and then the pattern repeats. The
@@ -65,18 +65,14 @@ fn some_later_rounds_give_slow_servers_more_time() {
     assert_eq!(limits(10, 3), [2_500, 5_000, 2_500, 10_000, 2_500, 5_000]);
     // Here the shares are 0.5 s and 1 s. The fourth round still gets 5 s, because an attempt
     // includes the DNS lookup, which a dead name server delays by that long.
-    assert_eq!(limits(2, 1), [500, 1_000, 500, 5_000, 500, 1_000], "long enough for a name server that is dead");
+    assert_eq!(limits(2, 1), [500, 1_000, 500, 5_000, 500, 1_000]);
     assert_eq!(limits(10, 20), [1_000, 2_000, 1_000, 5_000, 1_000, 2_000]);
 
     // Later rounds do not extend a configured limit.
     let configured = Duration::from_secs(2);
     let config = Config { link_timeout: Some(configured), ..config() };
     let servers = 3;
-    assert_eq!(
-        link_timeout(&config, Duration::from_secs(10), servers, LONGEST_ROUND),
-        configured,
-        "as it was asked for"
-    );
+    assert_eq!(link_timeout(&config, Duration::from_secs(10), servers, LONGEST_ROUND), configured);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use crate::{
 /// The room that a `setWatches` frame needs besides the path.
 const WATCH_OVERHEAD_BYTES: usize = 64;
 
-/// A server logs a transaction of any size, but cannot restart from a log with one that exceeds
-/// its `jute.maxbuffer` by more than this factor.
+/// A server writes a transaction of any size to its log. But it cannot restart if one of them is
+/// larger than `jute.maxbuffer` times this factor.
 const LOG_LIMIT_FACTOR: usize = 2;
 
 impl<T, W: Clone> Session<T, W> {
@@ -27,7 +27,7 @@ impl<T, W: Clone> Session<T, W> {
             return Err(SubmitErrorKind::SessionChanged);
         }
         request.validate()?;
-        // `may_overfill` is set for a lock holder's check of its own node.
+        // `may_overfill` lets a lock holder read its own node even if the queue is full.
         if self.send_queue.len() >= self.config.limits.backlog_requests && !self.may_overfill {
             return Err(SubmitErrorKind::Full);
         }

@@ -1,6 +1,7 @@
 //! Controls that `Client` needs beyond the public `SubmitOptions`.
 //!
-//! The client submits a request, and calls a `*_last` method before it unlocks the session.
+//! The `*_last` methods change the request that was just submitted. The client holds the session's
+//! mutex across both calls, so no other request can come in between.
 
 use crate::session::{
     Session,
@@ -15,9 +16,8 @@ impl<T, W: Clone> Session<T, W> {
         self.may_overfill = may_overfill;
     }
 
-    /// Moves the read that was submitted last, a guard's check of its node, in front of ordinary
-    /// requests. It then cannot be withdrawn, and fails if its connection is lost. Does not move a
-    /// read with a time limit.
+    /// Moves the read that was submitted last to the front of the ordinary requests, unless it has
+    /// a time limit. A moved read cannot be withdrawn, and is not resent after a disconnect.
     pub(crate) fn prioritize_last(&mut self) {
         self.send_queue.prioritize_last();
     }

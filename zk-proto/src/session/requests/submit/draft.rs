@@ -27,6 +27,7 @@ const MAX_IDLE_CAPACITY: usize = 1 << 20;
 pub(in crate::session::requests) struct Draft {
     xid: i32,
     op: OpCode,
+    /// The frame's offset in the buffer.
     start: usize,
     /// The frame's size, including its length field and spliced payloads.
     pub(super) bytes: usize,
@@ -80,8 +81,7 @@ impl<T> SendQueue<T> {
         }
     }
 
-    /// Queues a draft, which must be the latest one. `resend` allows resending it after a lost
-    /// connection, and `has_timeout` says that it has a time limit.
+    /// Queues a draft, which must be the latest one. `resend` allows a resend after a disconnect.
     #[inline(always)]
     pub(in crate::session::requests) fn push(
         &mut self,

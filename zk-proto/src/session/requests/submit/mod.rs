@@ -4,8 +4,8 @@
 //! its size known, so the draft is either enqueued or discarded. The caller's *tag* comes back with
 //! the reply.
 //!
-//! These steps are inlined, here and in the client. A function call would copy structs whose fields
-//! were just written, and the processor would stall until those stores complete.
+//! These steps are inlined for speed: a function call would copy structs whose fields were just
+//! written, which stalls the processor.
 
 mod checks;
 #[cfg(feature = "client")]
@@ -35,7 +35,7 @@ use crate::{
 };
 use draft::Draft;
 
-/// A reply size too large to be promised, which makes `submit_small` a plain `submit`.
+/// `submit_small` ignores a size this large, and then acts as a plain `submit`.
 const NO_SIZE_PROMISE: usize = usize::MAX;
 
 /// Options of a request. Later versions may have more fields: end a literal with
@@ -53,12 +53,13 @@ pub struct SubmitOptions {
     /// Whether to send the request again if the link is lost before the reply and the session is
     /// resumed. Use it only for reads, because a write may have been applied already.
     ///
-    /// There are two exceptions. If the server broke the protocol twice while this was the oldest
-    /// request, its reply would break the next link too, so it fails with
-    /// [`RequestError::Lost`](crate::session::RequestError::Lost).
+    /// Resending stops in two cases. First, if the server violates the protocol twice while this is
+    /// the oldest request in flight, its reply would break the next link too. The request then
+    /// fails with [`RequestError::Lost`](crate::session::RequestError::Lost).
     ///
-    /// If links are repeatedly lost with the request in flight, it is sent alone. If the losses
-    /// continue, it fails with [`LostRepeatedly`](crate::session::RequestError::LostRepeatedly).
+    /// Second, if links are repeatedly lost with the request in flight, it is sent alone. If the
+    /// losses continue, it fails with
+    /// [`LostRepeatedly`](crate::session::RequestError::LostRepeatedly).
     pub resend: bool,
 }
 
@@ -84,16 +85,16 @@ impl<T, W: Clone> Session<T, W> {
     /// Queues a request as [`submit`](Self::submit) does, with the promise that the data of a
     /// [`GetData`](crate::request::GetData), or the encoded names of a
     /// [`GetChildren`](crate::request::GetChildren), have at most `bytes`. For other requests, and
-    /// above about 512 KiB, the promise means nothing.
+    /// above about 512 KiB, the promise is ignored.
     ///
-    /// Such reads share a request when they wait behind each other: up to
+    /// The session combines consecutive queued reads of this kind into one `multiRead`: up to
     /// [`bundled_reads`](crate::Limits::bundled_reads) of them, whose promises add up to 1 MiB.
     /// Each gets its own reply, and is [sent again](SubmitOptions::resend) if the link is lost.
     ///
-    /// A false promise can exhaust a server's heap, because it builds the reply in one piece. After
-    /// a result that is larger than promised, the session ignores promises of less than that size,
-    /// for data and lists separately. For data,
-    /// [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) reports the size.
+    /// A false promise can exhaust a server's heap, because the server builds the reply in one
+    /// piece. So if a result is larger than promised, the session ignores later promises below that
+    /// result's size. It tracks one such size for child lists and one for data, which
+    /// [`oversized_node_bytes`](crate::metrics::Metrics::oversized_node_bytes) reports.
     ///
     /// # Errors
     ///
@@ -210,7 +211,7 @@ impl<T, W: Clone> Session<T, W> {
         ops: Option<Box<[OpCode]>>,
         options: &SubmitOptions,
     ) -> RequestId {
-        // The draft already contains this xid, but uses it up only now.
+        // The draft was encoded with `next_xid`. Advance it only now that the draft is accepted.
         self.take_xid();
         let id = self.take_request_id();
         let pin = options.pin;

@@ -20,8 +20,12 @@ impl<T, W: Clone> Session<T, W> {
     /// request is not [sent again](crate::session::SubmitOptions::resend), unless it is a `sync`.
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
         let can_withdraw = match self.send_queue.get_mut(request) {
-            // A queued request with a `sent` time awaits a resend, and may have been applied.
-            Some(entry) => entry.sent.is_none() && !matches!(entry.owner, Owner::Session(_)),
+            Some(entry) => {
+                let is_queued_for_resend = entry.sent.is_some();
+                let is_internal = matches!(entry.owner, Owner::Session(_));
+                !is_queued_for_resend && !is_internal
+            }
+            // The request is in flight or finished.
             None => false,
         };
         if !can_withdraw {
@@ -30,7 +34,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         let removed = self.dequeue_or_detach(request)?;
         self.release_deadline(removed.has_timeout);
-        // There is no tag if the request was already detached from its caller.
+        // The caller already has the tag if the request was withdrawn or timed out earlier, but had
+        // to stay queued: see `dequeue_or_detach`.
         let tag = removed.tag?;
         self.stats.withdrawn(removed.op);
         Some(tag)
@@ -39,12 +44,14 @@ impl<T, W: Clone> Session<T, W> {
     /// Ensures that a request is not resent, because its caller no longer waits for the reply. If
     /// the request is already queued to be resent, it fails with `Lost`.
     ///
-    /// Has no effect on the session's own requests, or on a `sync`, which later reads rely on.
+    /// Has no effect on a `sync`, which later reads rely on, or on a request without a caller: one
+    /// that is internal or [detached](Self::dequeue_or_detach).
     pub(crate) fn stop_resending(&mut self, request: RequestId) {
         let queued = self.send_queue.get_mut(request);
         let is_queued_for_resend = queued.as_ref().is_some_and(|entry| entry.sent.is_some());
         let Some(entry) = queued.or_else(|| self.phase.in_flight_mut(request)) else { return };
-        if entry.op == OpCode::Sync || !matches!(entry.owner, Owner::Caller { .. }) {
+        let has_caller = matches!(entry.owner, Owner::Caller { .. });
+        if entry.op == OpCode::Sync || !has_caller {
             return;
         }
         if is_queued_for_resend {
@@ -92,7 +99,8 @@ impl<T, W: Clone> Session<T, W> {
             return Some(removed);
         }
         let removed = self.send_queue.remove(request)?;
-        // The server will never set this watch, so `cancel` drops its record at once.
+        // The server will never set this watch, so `cancel` drops its record at once. If the server
+        // has an earlier watch on the same path that no caller needs now, remove that one too.
         let removal = removed.watch.and_then(|watch| self.watches.get_or_create().cancel(watch));
         self.remove_from_server(removal);
         Some(removed)
