@@ -5,7 +5,7 @@
 //!
 //! | result of | type in the header | record |
 //! |---|---|---|
-//! | a create2, before 3.9.0 | 1 (create) | that of a create |
+//! | a create2, before 3.7.2 and 3.8.2 | 1 (create) | that of a create |
 //! | any operation of a failed multi | −1 (error) | the error code |
 //! | a failed read on ClickHouse Keeper | the read's own | none: a *bare error* |
 //!
@@ -43,7 +43,7 @@ impl MultiHeader {
     /// The header that ends a multi. `SystemError` is just the code −1, not an actual error.
     pub const END: Self = Self { op: OpCode::Error, done: true, err: ErrorCode::SystemError };
 
-    /// Returns the header of an operation.
+    /// Returns the header of an operation in a request, where `err` is always −1.
     pub(crate) const fn of(op: OpCode) -> Self {
         Self { op, done: false, err: ErrorCode::SystemError }
     }
@@ -125,10 +125,10 @@ macro_rules! multi {
                 };
                 let (end, values) = values.split_last().ok_or_else(|| FromValueError::expected("a last entry"))?;
                 // Decoders stop at `done`, so only the last header may have it.
-                let parse_header = |value: &Value, done: bool| {
+                let parse_header = |value: &Value, is_last: bool| {
                     let header = MultiHeader::from_field(value.get("header"))?;
                     let expected = "`done` in the last header, and only there";
-                    if header.done == done { Ok(header) } else { Err(FromValueError::expected(expected).within("entries")) }
+                    if header.done == is_last { Ok(header) } else { Err(FromValueError::expected(expected).within("entries")) }
                 };
                 let entry = |value: &Value| {
                     let header = parse_header(value, false)?;
@@ -301,9 +301,9 @@ multi! {
 multi! {
     /// The results of a multi or a multiRead.
     ///
-    /// A failed multi has no error in its [`ReplyHeader`](super::ReplyHeader). All of its results
-    /// are errors: `Ok` before the operation that failed, its error, and `RuntimeInconsistency`
-    /// after it. Nothing was applied.
+    /// A failed multi applies nothing, but has no error in its [`ReplyHeader`](super::ReplyHeader).
+    /// Instead, each result is a [`MultiResult::Error`]. The operation that failed has its own
+    /// code, earlier ones have `Ok`, and later ones `RuntimeInconsistency`.
     MultiResponse, "MultiResponse", MultiResult
 }
 

@@ -58,8 +58,8 @@ records! {
 
     /// The request for createTTL.
     ///
-    /// A mode without TTL together with a negative `ttl` makes real servers crash, again after each
-    /// restart: always validate the request before sending it.
+    /// Always validate it before sending: a negative `ttl` with a non-TTL mode crashes real
+    /// servers, and they crash again after each restart.
     pub struct CreateTtlRequest = "CreateTTLRequest" {
         /// The path, without the number of a sequential node.
         path = "path": Option<Text>,

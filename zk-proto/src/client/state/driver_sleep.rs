@@ -19,7 +19,8 @@ pub(super) struct DriverSleep {
     /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
     /// Whether a caller has changed the state since the last `try_park_driver`. The two flags below
-    /// count only while this is set: in a loop that omits a check, its flag stays set forever.
+    /// are not enough: a driver that always omits one of the checks would never clear that flag,
+    /// and so could never sleep.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,
@@ -69,7 +70,7 @@ impl ClientState {
     pub(crate) fn try_park_driver(&mut self, own_waker: &mut Option<Waker>) -> bool {
         let has_changed = core::mem::take(&mut self.driver.has_changed);
         let is_check_outdated = self.driver.is_link_check_outdated || self.driver.is_deadline_check_outdated;
-        // The driver has seen a change if it has made both checks since, and has no output left.
+        // A change needs another iteration if it came after a check, or has left output to write.
         let has_missed_work = has_changed && (is_check_outdated || self.session.has_output());
         if has_missed_work || self.task_queue.has_runnable() {
             return false;

@@ -70,7 +70,6 @@ impl ClientState {
         self.wake_driver(wakes);
     }
 
-    /// Continues a deferred SASL exchange.
     pub(crate) fn answer_challenge(&mut self, link: LinkId, step: Step, wakes: &mut DeferredWakes) {
         self.session.answer(link, step);
         self.wake_driver(wakes);
@@ -102,9 +101,9 @@ impl ClientState {
 
     /// Counts connections, so that recipes can detect a reconnect.
     ///
-    /// Also starts a search for *orphans*. For example, a lock deletes its ephemeral node, and then
-    /// the servers are restored from a backup that still has it. `ledger` records where recipes
-    /// have created such nodes.
+    /// After connecting to a writable server, also searches for *orphans* if needed: ephemeral
+    /// nodes of this session that no recipe owns. For example, restoring the servers from a backup
+    /// can bring back the node of a released lock. `ledger` records where to search.
     #[cfg(feature = "recipes")]
     fn update_recipe_state(&mut self, state: &State, wakes: &mut DeferredWakes) {
         if matches!(state, State::Connected { .. }) {

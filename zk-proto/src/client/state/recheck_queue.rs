@@ -1,9 +1,9 @@
 //! The order in which recipes may *recheck* their watched nodes. A server may withhold the events
 //! of a node that the client is not allowed to read, so recipes reread their nodes on a timer.
 //!
-//! To limit the rate of these reads, only the first timer in the main queue runs. Caches wait in a
-//! queue of their own, and enter the main one singly. So a lock that comes after 100 caches waits
-//! for one of them, not for all.
+//! To limit the rate of these reads, only the first timer in the main queue runs. The timers of
+//! cache recipes wait in a second queue, and are *admitted* to the main one, one at a time. So a
+//! lock's recheck that is queued after those of 100 caches waits for only one of them.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use super::slots::Key;
 pub(super) struct RecheckQueue {
     main: BTreeMap<u64, Key>,
     caches: BTreeMap<u64, Key>,
-    /// The position in `main` of the first of `caches`, if there are any.
-    admitted_cache: u64,
+    /// The first timer in `caches` is also in `main`, at this position.
+    admitted_position: u64,
 }
 
 /// A position in one of the queues.
@@ -36,7 +36,7 @@ impl RecheckQueue {
 
     pub(super) fn push_cache(&mut self, key: Key) -> Ticket {
         if self.caches.is_empty() {
-            self.admitted_cache = append(&mut self.main, key);
+            self.admitted_position = append(&mut self.main, key);
         }
         Ticket::Cache(append(&mut self.caches, key))
     }
@@ -55,9 +55,9 @@ impl RecheckQueue {
     }
 
     fn replace_admitted_cache(&mut self) {
-        self.main.remove(&self.admitted_cache);
+        self.main.remove(&self.admitted_position);
         if let Some(&key) = self.caches.values().next() {
-            self.admitted_cache = append(&mut self.main, key);
+            self.admitted_position = append(&mut self.main, key);
         }
     }
 }

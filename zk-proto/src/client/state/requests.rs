@@ -82,7 +82,7 @@ impl Slot {
 
 #[derive(Debug)]
 enum Progress {
-    /// The reply is missing. Holds the waker of the caller once it has polled.
+    /// No reply yet. Holds the caller's waker after the first poll.
     Waiting(Option<Waker>),
     Completed(Result<Reply, RequestError>),
     /// The caller gave up. The reply frees the slot.
@@ -103,7 +103,7 @@ impl Requests {
     pub(crate) fn take_outcome(&mut self, key: Key) -> Readiness<'_, Outcome> {
         let slot = self.slot(key);
         let Progress::Completed(result) = &mut slot.progress else { return Readiness::Pending(self.waker_slot(key)) };
-        // Unlike `remove`, `discard` avoids moving the whole slot. `Lost` is only a placeholder.
+        // Move out only the result, not the whole slot. `Lost` is a placeholder that is never read.
         let result = core::mem::replace(result, Err(RequestError::Lost));
         let outcome = Outcome { result, watcher: slot.watcher };
         self.0.discard(key);
@@ -125,8 +125,8 @@ impl Requests {
 }
 
 impl ClientState {
-    /// Queues a request. With `max_result_bytes`, the session may batch a read. `submitter` matters
-    /// once the client begins to close: background tasks may then still submit, but users may not.
+    /// Queues a request. If `max_result_bytes` bounds a read's result, the session may batch the
+    /// read with others. A closing client refuses any `submitter` but a background task.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
@@ -144,7 +144,7 @@ impl ClientState {
         let tag = Tag(requests.0.next_key());
         let (request_id, watcher) = match submission {
             Submission::Plain => {
-                // With `usize::MAX`, `submit_small` acts as a plain `submit`.
+                // A result of up to `usize::MAX` bytes is too large to be batched.
                 let max_bytes = max_result_bytes.unwrap_or(usize::MAX);
                 let request_id =
                     session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
@@ -174,7 +174,8 @@ impl ClientState {
         self.session.add_auth(auth, tag).map_err(|refused| refused.reason)?;
         #[cfg(feature = "recipes")]
         {
-            // Recipes that wait for new credentials watch this count, and subscribe to `states`.
+            // Wake the recipes that wait for new credentials. They subscribe to `states`, and
+            // compare `auth_count` when woken.
             self.recipes.auth_count = self.recipes.auth_count.wrapping_add(1);
             self.states.wake_all(wakes);
         }
@@ -237,7 +238,6 @@ impl ClientState {
         }
     }
 
-    /// Stores an outcome and wakes the caller that waits for it.
     pub(crate) fn complete_request(
         &mut self,
         Tag(key): Tag,

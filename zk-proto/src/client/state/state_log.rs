@@ -1,7 +1,8 @@
 //! The log of the session's latest states, such as `Connected`. Its *readers* are the streams that
 //! `Client::states` returns.
 //!
-//! A reader's *position* counts all states since the log was created, including dropped ones.
+//! States are numbered from 0, and keep their numbers when older ones are dropped. A reader's
+//! *position* is the number of the next state to read.
 
 use core::task::Waker;
 use std::collections::VecDeque;
@@ -45,7 +46,6 @@ impl StateLog {
         log.readers.values_mut().for_each(|waker| wakes.wake(waker.take()));
     }
 
-    /// Returns the number of readers.
     pub(crate) fn readers(&self) -> usize {
         self.0.as_ref().map_or(0, |log| log.readers.len())
     }

@@ -1,4 +1,4 @@
-//! Background tasks: cleaning up after a dropped guard, keeping a node, filling a cache.
+//! The client's background tasks, such as deleting the node of a dropped lock or filling a cache.
 //!
 //! The driver polls them itself, so they need no runtime. In each *turn* (iteration of its loop),
 //! it does its IO, and then polls a limited number of tasks. They make requests like any caller,
@@ -50,7 +50,6 @@ impl TaskQueue {
         }
     }
 
-    /// Takes the tasks that the driver polls in one turn.
     pub(crate) fn take(&mut self) -> TaskBatch {
         let Some(queue) = &mut self.0 else { return TaskBatch::default() };
         let spawned = queue.spawned.len().min(MAX_POLLS_PER_TURN);
@@ -58,7 +57,6 @@ impl TaskQueue {
         TaskBatch { spawned: queue.spawned.drain(..spawned).collect(), woken: queue.woken.drain(..woken).collect() }
     }
 
-    /// Notes that `count` tasks have finished.
     pub(crate) fn finish(&mut self, count: usize) {
         let Some(queue) = &mut self.0 else { return };
         queue.unfinished -= count;

@@ -39,10 +39,11 @@ struct Timer {
     waker: Option<Waker>,
 }
 
-/// When a timer fires. This changes as the timer advances:
+/// When a timer fires.
 ///
-/// * `Recheck`, `CacheRecheck` or `Suspended` → `In` → `At` → `Fired`, from any step on.
-/// * `Lapse` → `Fired`.
+/// An ordinary timer goes from `In` to `At` to `Fired`, or begins as `At`. A recheck first waits as
+/// `Recheck`, `CacheRecheck` or `Suspended`, and then becomes `In`. `Lapse` goes directly to
+/// `Fired`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// This long after the driver next passes in the time.
@@ -50,8 +51,8 @@ pub(crate) enum When {
     /// This long after the timer has reached the front of the `RecheckQueue`.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     Recheck(Duration),
-    /// As `Recheck`, but at most one cache is in the queue, and the others wait outside it. So a
-    /// lock's recheck that comes after 100 caches waits for only one of them.
+    /// As `Recheck`, for a cache recipe. These timers enter the queue one at a time, so that many
+    /// caches cannot starve other recipes.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes recheck"))]
     CacheRecheck(Duration),
     /// A recheck that a test cluster holds back. Fires this long after `Timers::resume_suspended`.
@@ -106,8 +107,8 @@ impl Timers {
         }
     }
 
-    /// Returns how long it takes until a timer fires: its full duration if it has not started, and
-    /// zero for a `Lapse` timer.
+    /// Returns the time until a timer fires, or its full duration if it has not started. A `Lapse`
+    /// timer has no deadline of its own, and yields zero.
     pub(crate) fn remaining(&self, key: Key, now: Instant) -> Duration {
         match self.0.as_ref().and_then(|table| table.slots.get(key)).map(|timer| timer.when) {
             Some(

@@ -71,7 +71,7 @@ struct ActiveWatcher {
     waker: Option<Waker>,
     events: EventBuffer,
     end: Option<WatchEnd>,
-    /// Whether the stream has returned the end.
+    /// Whether `Watchers::next` has returned `end`.
     is_end_reported: bool,
 }
 
@@ -87,7 +87,7 @@ enum BufferedEvents {
 
 #[derive(Debug)]
 struct Queue {
-    /// The watched path, as its owner named it.
+    /// The watched path, as the caller gave it.
     path: Text,
     events: VecDeque<WatchedEvent>,
     /// Whether `Watchers::limit` applies.
@@ -110,7 +110,7 @@ impl EventBuffer {
         }
         match *self.0.take()? {
             BufferedEvents::OneShot(event) => Some(event),
-            BufferedEvents::Persistent(_) => unreachable!("the first match has handled queues"),
+            BufferedEvents::Persistent(_) => unreachable!("a persistent watch has returned above"),
         }
     }
 }
@@ -146,7 +146,6 @@ impl Watchers {
         self.table.get_or_insert_default().slots.next_key()
     }
 
-    /// Adds a watcher for the watch that the session knows by this id.
     pub(crate) fn insert(&mut self, events: EventBuffer, id: WatchId) -> Key {
         let table = self.table.get_or_insert_default();
         let slot = match events {
@@ -216,7 +215,7 @@ impl Watchers {
         }
     }
 
-    /// Implements `Watcher::changed`.
+    /// Returns the next event, or else why the watch has ended.
     pub(crate) fn changed(&mut self, key: Key) -> Readiness<'_, Result<WatchedEvent, WatchEnd>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
         if let Some(event) = active.events.pop() {
@@ -228,7 +227,7 @@ impl Watchers {
         }
     }
 
-    /// Implements `Watcher::next`. Unlike `changed`, it reports an end at most once.
+    /// As `changed`, for a stream: yields an error at most once, and none for `WatchEnd::Fired`.
     pub(crate) fn next(&mut self, key: Key) -> Readiness<'_, Option<Result<WatchedEvent, WatchEnd>>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
         if let Some(event) = active.events.pop() {

@@ -66,8 +66,8 @@ impl GroupEvents {
             if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
-            // Use `server_snapshot`, so that this client's own member gets no `Joined` event before
-            // its node exists.
+            // These snapshots omit this client's pending joins, so that a member gets no `Joined`
+            // event before its node exists.
             let after = match &self.previous {
                 None => self.members.server_snapshot(),
                 Some(previous) => self.members.next_server_snapshot(previous).await.ok()?,

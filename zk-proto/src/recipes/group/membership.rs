@@ -35,9 +35,9 @@ impl Membership {
     /// Returns the name of the member's node.
     ///
     /// In groups that are compatible with the Python client kazoo, the name has a unique part,
-    /// derived from the session id. So the name is provisional until the client has a session.
-    /// Calling this method earlier makes it final. It is then unique only if no other client has
-    /// the same [seed](crate::client::Builder::random_seed).
+    /// derived from the session id. If you call this method before the client has a session, the
+    /// name is chosen without that id, and does not change later. It is then unique only if no
+    /// other client has the same [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
         self.name.finalize(client, client.session())

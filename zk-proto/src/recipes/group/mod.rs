@@ -132,7 +132,7 @@ impl OwnMembers {
         if is_taken {
             return None;
         }
-        // The name is final only once the client has a session. `named` then updates the path.
+        // `named` makes the task use the final name, once there is a session.
         let kept = node.named(name).keep();
         all.push(OwnMember { id: id.to_string(), name: name.clone(), observer: kept.observer() });
         Some(kept)

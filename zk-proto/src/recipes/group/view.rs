@@ -88,8 +88,8 @@ impl Members {
         Ok(self.server_view(self.cache.changed(&known.children).await?))
     }
 
-    /// Returns the names of all members that may differ between two views; `None` when too much
-    /// has changed to remember it.
+    /// Returns the names of all members that may differ between two views; `None` if the cache
+    /// no longer knows them.
     pub(super) fn changes(&self, from: &GroupView, to: &GroupView) -> Option<Vec<Arc<str>>> {
         self.cache.changes(&from.children, &to.children)
     }

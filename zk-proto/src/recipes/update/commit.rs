@@ -75,7 +75,7 @@ impl State {
 impl Commit {
     /// Makes one attempt to commit. Each `retry_step` returns `None` if the time limit passes.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
-        // A write is a `create` or a versioned `setData`, so its node must be read first.
+        // Read the nodes that were only written, to learn whether they exist and at what version.
         let unread: Vec<String> =
             self.nodes.iter().filter(|(_, node)| node.read.is_none()).map(|(path, _)| path.clone()).collect();
         let client = self.client.clone();
@@ -109,7 +109,8 @@ impl Commit {
     }
 
     async fn send(&self, retries: &RetryLoop<'_>, plan: &Plan<'_>) -> Result<WriteAttempt, Error> {
-        // A lost reply can leave the result unknown, so the session keeps few of these in flight.
+        // The session limits the `AtMostOnce` writes in flight, because a disconnect can leave all
+        // their results unknown.
         let mut multi = self.client.multi().write_kind(WriteKind::AtMostOnce).ops(plan.ops.iter().cloned());
         if let Some(limit) = retries.time_left() {
             multi = multi.timeout(limit);

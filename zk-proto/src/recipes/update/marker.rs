@@ -23,6 +23,9 @@ use crate::{
     request::{Create2, Op},
 };
 
+/// The data of a marker that `block_late_write` creates. A transaction's own marker is empty.
+const BLOCKED: &[u8; 4] = b"void";
+
 /// Chooses the marker's path for a write to the node `target`, and returns a guard for that path.
 pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
@@ -33,7 +36,6 @@ pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> Ow
     OwnNode::before_create(client, session, path, NodeToDelete::ByUniquePrefix { parent, prefix: name })
 }
 
-/// Returns the operation that creates a marker.
 pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> {
     Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
 }
@@ -41,8 +43,7 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
 /// Blocks an unanswered transaction that a stalled server may still apply. This function creates
 /// the marker itself, so that the transaction would fail with `NodeExists`.
 ///
-/// If the marker already exists, its data shows what created it: this function writes the text
-/// "void", and the transaction leaves it empty.
+/// Returns `Applied` if the transaction has created the marker first.
 ///
 /// # Errors
 ///
@@ -56,11 +57,11 @@ pub(super) async fn block_late_write(
     let session = marker.session();
     let path = marker.path();
     let ensure = || ensure_container(client, path::parent(path).unwrap_or("/"), acl);
-    let create = || client.create(path, b"void").mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
+    let create = || client.create(path, BLOCKED).mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
     match retry_in_session(client, || with_parents(ensure, create)).await {
         Ok(_) => {}
         Err(Error::Server(ErrorCode::NodeExists)) => match exists_after_sync(client, session, path).await? {
-            // An earlier attempt of this function has created the marker.
+            // The data is `BLOCKED`, so an earlier attempt of `create` above has succeeded.
             Some(stat) if stat.data_length > 0 => {}
             Some(_) => return Ok(Verdict::Applied(())),
             // The marker was deleted just now, so its data can no longer show what created it.

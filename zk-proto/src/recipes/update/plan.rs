@@ -27,7 +27,7 @@ pub(super) struct Preconditions<'a> {
 
 pub(super) struct Plan<'a> {
     pub(super) ops: Vec<Op<'a>>,
-    /// How many of the first `ops` only check. An absence check takes two.
+    /// `ops[..check_count]` are the checks. An absence check counts as two operations.
     check_count: usize,
 }
 
@@ -81,7 +81,7 @@ impl Commit {
         for (path, node) in &self.nodes {
             match (&node.read, &node.intent) {
                 (Some(State::Absent), Intent::Write(_)) => {
-                    // A missing node has no `Stat`, but its creation changes the parent's `pzxid`.
+                    // Record the parent's `pzxid`, which changes if the node is created.
                     let parent = path::parent(path).unwrap_or("/");
                     if let Some(stat) = self.client.exists(parent).resend().retry_throttled().await? {
                         prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));

@@ -1,7 +1,7 @@
 //! The loop of an [`Update`]: reads the node, calls `change`, writes, and retries after a conflict.
 //!
-//! If `change` declines or fails, it may have seen old data on a lagging server. So that answer is
-//! final only after a read with a `sync`.
+//! If `change` returns an error or has nothing to write, it may have seen old data on a lagging
+//! server. So the loop rereads the node after a `sync`, and calls `change` again before it stops.
 
 use super::{Change, Effect, Found, Outcome, Reason, Update, send::Mutation};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 enum ReadMode {
     Plain,
     /// After a `sync`, unless the server is read-only.
-    Latest,
+    Synced,
 }
 
 impl Update {
@@ -59,7 +59,7 @@ impl Update {
                 Ok(Change::Delete) if found.is_some() => Mutation::Delete,
                 // Nothing to write, but perhaps only because the data was old: read it again.
                 Ok(_) | Err(_) if read_mode == ReadMode::Plain => {
-                    read_mode = ReadMode::Latest;
+                    read_mode = ReadMode::Synced;
                     continue;
                 }
                 Ok(_) => return Ok(Outcome::NotApplied(Reason::Declined)),
@@ -78,7 +78,7 @@ impl Update {
                     continue;
                 }
             }
-            // `None` means retry. A conflict backs off first, and an unknown result is final.
+            // Returns `None` if the loop must retry, and backs off first after a conflict.
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
                 return Ok(outcome);
             }
@@ -89,14 +89,14 @@ impl Update {
     /// `Some(None)` if the node does not exist.
     pub(in crate::recipes) async fn read_node(&self) -> Result<Option<Option<Found>>, Error> {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
-        retries.retry_step(|| self.read(ReadMode::Latest)).await
+        retries.retry_step(|| self.read(ReadMode::Synced)).await
     }
 
     fn read(&self, mode: ReadMode) -> BoxFuture<'_, Result<Option<Found>, Error>> {
         Box::pin(async move {
             match mode {
                 ReadMode::Plain => Found::read(&self.client, &self.path).await,
-                ReadMode::Latest => Found::read_latest(&self.client, &self.path).await,
+                ReadMode::Synced => Found::read_latest(&self.client, &self.path).await,
             }
         })
     }

@@ -73,7 +73,7 @@ impl CompareAndSet<'_> {
             Ok(Verdict::Applied(stat)) => Ok(WriteAttempt::Applied(stat)),
             Ok(Verdict::NotApplied) => Ok(WriteAttempt::NotApplied),
             Ok(Verdict::Unknown) => Ok(WriteAttempt::Unknown),
-            // `send_and_check` turns `NotApplied` into this if a server may have stalled.
+            // The marker is missing so far, but a stalled server may still deliver the write.
             Ok(Verdict::MayLand(tracker)) => Ok(self.block_late_write(marker, tracker).await),
             // `send_and_check` fails only if the write was certainly not applied.
             Err(error) => {
@@ -87,8 +87,8 @@ impl CompareAndSet<'_> {
         }
     }
 
-    /// A stalled server may still deliver the transaction. So the client creates the marker itself:
-    /// the late transaction then fails with `NodeExists`.
+    /// Creates the marker itself, so that the transaction fails with `NodeExists` if it arrives
+    /// late.
     async fn block_late_write(&self, marker: Option<OwnNode>, tracker: LateWriteTracker) -> Attempt {
         let Some(marker) = marker else { return WriteAttempt::Unknown };
         let block = Box::pin(marker::block_late_write(marker, tracker, self.update.acl.as_deref()));
@@ -107,7 +107,7 @@ impl CompareAndSet<'_> {
         };
         let mut multi = self.update.client.multi().write_kind(kind).op(self.op());
         if let Some(marker) = marker {
-            // May add operations that fail if this client could not delete the marker later.
+            // May expand to create, delete, create, to test the permission to delete the marker.
             let create = create_removable(&self.update.client, marker::create(marker, self.update.acl.as_deref()));
             multi = multi.ops(create).in_session(marker.session());
         }
@@ -153,8 +153,8 @@ impl CompareAndSet<'_> {
 
     async fn handle_rejected_write(&self, error: Error) -> Result<Attempt, Error> {
         match &error {
-            // `send` returns `Error::Multi` only for the marker's operations. So the markers'
-            // parent is missing: it is a container, which the server deletes when it is empty.
+            // `send` returns `Error::Multi` only for the marker's operations, so its parent
+            // is missing. It is a container, which the server deletes when it is empty.
             Error::Multi(failure) if failure.error == ErrorCode::NoNode => {
                 let acl = self.update.acl.as_deref();
                 let ensured =

@@ -18,23 +18,22 @@ const NO_OPERATION: &[&str] = &[
     "MultiHeader",
 ];
 
-/// Returns the names of the request and response records of all known opcodes.
-fn named() -> Vec<&'static str> {
+fn operation_records() -> Vec<&'static str> {
     OpCode::NAMED.iter().flat_map(|op| [op.request_record(), op.response_record()]).flatten().collect()
 }
 
 #[test]
 fn every_record_of_an_operation_is_in_the_table() {
-    for name in named() {
+    for name in operation_records() {
         assert!(record_type(name).is_some(), "{name} is not in RECORDS");
     }
 }
 
 #[test]
 fn every_record_belongs_to_an_operation_or_is_exempt() {
-    let named = named();
+    let names = operation_records();
     for record in RECORDS {
-        let has_operation = named.contains(&record.name);
+        let has_operation = names.contains(&record.name);
         let is_exempt = NO_OPERATION.contains(&record.name);
         assert_ne!(has_operation, is_exempt, "{} must either have an operation or be in NO_OPERATION", record.name);
     }

@@ -58,7 +58,7 @@ struct AdditionQueue {
     number: AtomicNumber,
     /// By id, which is the order of arrival.
     additions: BTreeMap<u64, Addition>,
-    /// The additions with a lower id are in a write that may be applied.
+    /// Additions with an id below this are part of a write that the server may have applied.
     maybe_applied_below_id: u64,
     /// Tells the writer when the last addition leaves, so that it can stop.
     writer_waker: Option<Waker>,

@@ -7,7 +7,7 @@
 //!   retry includes no new ones, so that each addition gets the full number of attempts.
 //! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
 //!   not part of any later attempt.
-//! * An addition that is out of range is left out of the sum, and fails alone.
+//! * An addition that would overflow is left out of the sum, and fails alone.
 //! * Additions with an id below their queue's `maybe_applied_below_id` are in a write that may be
 //!   applied. If such an addition gets no result, its outcome is unknown.
 
@@ -28,7 +28,7 @@ pub(super) struct Writer {
     queues: Arc<AdditionQueues>,
     path: Arc<str>,
     batch: Batch,
-    /// Once set, any queue at `path` belongs to another writer.
+    /// Keeps `drop` from removing a newer writer's queue at the same path.
     has_removed_queue: bool,
 }
 
@@ -61,7 +61,7 @@ impl Writer {
     /// returns false.
     fn begin_batch(&mut self) -> bool {
         let mut state = self.queues.lock();
-        // If the update fails before its first attempt, these additions get the error.
+        // Set `end_id` now, so that an error before the first attempt reaches these additions.
         self.batch = Batch { end_id: state.next_id, ..Batch::default() };
         let has_additions = state.by_path.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
         if !has_additions {
@@ -100,7 +100,7 @@ impl Drop for Writer {
 struct Batch {
     /// The batch contains all additions with an id below this one. Ids count up in arrival order.
     end_id: u64,
-    /// By addition id, the number before and after it (`Counted`) if the latest attempt is applied.
+    /// Each addition's result by id, assuming that the latest attempt is applied.
     results: BTreeMap<u64, Result<Counted, NumberError>>,
     has_attempted: bool,
 }
@@ -152,7 +152,7 @@ impl Batch {
 }
 
 impl Addition {
-    /// Do not hold the mutex of the queues meanwhile, because a waker may start another addition.
+    /// Must be called with the queues unlocked, because the caller's waker may start an addition.
     fn send_reply(self, reply: Reply) {
         self.reply.with(|slot| *slot = Some(reply));
         // This wakes the caller.

@@ -23,7 +23,7 @@ pub(in crate::session) use ready::{Ready, SendState};
 
 /// The phase of the link. The larger fields are boxed to keep the session small.
 pub(in crate::session) enum Phase<T> {
-    /// There is no link. The session dials after its back-off, or without delay if it has none.
+    /// There is no link. The session dials at `backoff_until`, or at once if that is `None`.
     Offline {
         backoff_until: Option<Instant>,
     },
@@ -61,15 +61,15 @@ pub(in crate::session) struct ConnectAttempt {
     pub(crate) deadline: Instant,
     /// How far dialling has got (name lookup, TCP connect or TLS), if the driver reports it.
     pub(crate) stage: Option<Stage>,
-    /// The number of addresses of the server's name, if the driver reports it.
+    /// How many addresses the server's host name resolves to, if the driver reports it.
     pub(crate) addresses: usize,
     /// When to give up on a silent address, if the server's name has others to try.
     pub(crate) address_deadline: Option<Instant>,
 }
 
 impl ConnectAttempt {
-    /// Sets `address_deadline` once the TCP connection is open. `dials` counts the attempts since a
-    /// link last worked.
+    /// Sets `address_deadline` once the TCP connection is open. The timeout grows with `dials`, the
+    /// number of attempts since a link last worked.
     pub(crate) fn start_address_timer(&mut self, now: Instant, dials: u32) {
         self.address_deadline = timing::address_timeout(self.addresses, dials).map(|limit| now + limit);
     }
@@ -91,8 +91,9 @@ impl Accepted {
     /// Returns which replies on this link confirm that the session is alive.
     pub(super) fn confirmation_rule(&self, identity: &Identity) -> ConfirmedBy {
         match self {
-            // The quorum knows the session, and could expire it without this server noticing.
+            // The quorum knows a resumable session, and can expire it without this server noticing.
             Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::NoReply,
+            // Only this server knows the session, so no leader can expire it.
             Self { read_only: true, .. } => ConfirmedBy::LocalReply,
             // A Keeper follower answers reads without telling its leader.
             Self { is_keeper_like: true, .. } => ConfirmedBy::PingOrWrite,
@@ -157,8 +158,8 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns how many addresses the server's name has, or 0 until the TCP connection is open. The
-    /// session dials at least this many times before it concludes that all servers have failed.
+    /// Returns how many addresses the server's host name has. Returns 0 unless a connect attempt is
+    /// in progress, and has opened its TCP connection.
     pub(super) fn address_count(&self) -> usize {
         match self {
             // TLS is the only stage of dialling that follows the TCP connect.
@@ -247,7 +248,7 @@ mod tests {
     fn the_picture_can_be_embedded_in_a_page() {
         assert!(PICTURE.starts_with("<svg ") && PICTURE.lines().next().is_some_and(|line| line.ends_with('>')));
         assert!(PICTURE.lines().all(|line| !line.trim().is_empty()), "a blank line ends a block of HTML in Markdown");
-        assert!(!PICTURE.contains("black"), "colours are those of the page");
+        assert!(!PICTURE.contains("black"), "the SVG must inherit the page's colours");
     }
 
     /// Reads `From -> To [taillabel="…"…];`.

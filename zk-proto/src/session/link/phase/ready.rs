@@ -47,13 +47,13 @@ pub(in crate::session) struct Ready<T> {
     /// Keeps writes from being in flight together with an operation that the server may not
     /// support. Such an operation can cause a disconnect.
     pub(crate) gate: Gate,
-    /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
-    /// others.
+    /// The unanswered auth requests, as indices into `Session::auths`. They are not in `in_flight`,
+    /// because their replies can arrive out of order.
     pub(crate) auths_in_flight: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
-    /// A throttled `setWatches` sets both this and `SendState::PausedForBackoff`. Sending resumes
-    /// only when nothing is in flight any more, and the back-off is over.
+    /// Whether sending is paused until `in_flight` is empty. Set after a throttled `setWatches`,
+    /// because the server may throttle more of those in flight.
     pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
 
@@ -75,8 +75,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
-    /// How many parts (of at least 16 KiB) of the incomplete frame had arrived when its timeout
-    /// last restarted. Each new part counts as a sign of life.
+    /// The progress of the incomplete frame when its timeout last restarted, in parts of at least
+    /// 16 KiB. Each further part restarts the timeout, so a large reply may arrive slowly.
     pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(crate) skipping: Option<Box<Skipping>>,
@@ -84,10 +84,10 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) buffer_pool: BufferPool,
 
     // The server's capabilities.
-    /// The operations that the server does not support, or seems not to support.
+    /// The operations that the server seems not to support, as learnt on this or earlier links.
     pub(crate) unsupported: OpSet,
-    /// The operations that the server has refused as unknown on this link, and all others from the
-    /// same or a later ZooKeeper release. The server cannot have applied them, so a resend is safe.
+    /// The operations that this link has proven unsupported. If the server refuses an operation as
+    /// unknown, it also lacks all others from the same or a later ZooKeeper release.
     pub(crate) refused_ops: OpSet,
 
     // Moving to another server.
@@ -156,13 +156,13 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // To keep the queue sorted, a prioritized request borrows the id of the entry before it. So
-        // the id's owner comes first. Once the owner is answered, the borrower must not match.
+        // A prioritized request has jumped the send queue. To keep `in_flight` sorted, it carries
+        // the id of the entry before it, and must not be mistaken for that request.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
     }
 
-    /// Called after a disconnect. A bundle in flight may have caused it by its size. If there is
-    /// one, marks all reads in flight to be resent one by one, and returns true.
+    /// Returns whether a bundle was in flight at a disconnect. If so, its size may have been the
+    /// cause, so this marks all reads in flight to be resent individually.
     pub(crate) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {

@@ -112,7 +112,7 @@ impl ChosenEntry {
     /// Returns whether another entry now comes before this one. Also returns true if the cached
     /// list is empty, or was dropped or replaced, so that the caller chooses again.
     ///
-    /// Only for `among <= 1`, where this entry was the first when it was chosen.
+    /// Only meaningful if this entry was the first when it was chosen (`head_candidates <= 1`).
     pub(crate) fn is_overtaken(&self) -> bool {
         let is_overtaken = |list: &mut CachedList| {
             let Some(first) = list.entries.first() else { return true };
@@ -133,7 +133,7 @@ impl Drop for ChosenEntry {
         let Some(key) = self.key.take() else { return };
         {
             let mut state = self.list_cache.lock();
-            // A newer list contains the entry if it is still in the queue.
+            // If the list was replaced, the new listing has found the entry if it still exists.
             let Some(list) = state.list.as_mut().filter(|list| list.generation == self.generation) else { return };
             list.insert(key);
             // The entry is available again, so waiting tasks must choose again.

@@ -61,11 +61,11 @@ impl Store {
         if !self.list_cache.lock().was_long {
             return Ok(false);
         }
-        let (_, is_cached) = in_one_session(&self.client, |session| self.start_cached_list(session)).await?;
+        let (_session, is_cached) = in_one_session(&self.client, |session| self.start_cached_list(session)).await?;
         Ok(is_cached)
     }
 
-    /// See step 4 in the module docs.
+    /// Uses half the threshold, so that a queue near it does not keep starting and dropping lists.
     fn is_worth_keeping(&self, entries: usize) -> bool {
         entries > self.start_list_above / 2
     }
@@ -140,8 +140,8 @@ impl Store {
         }
     }
 
-    /// Applies the events that have arrived while the list was being started. Each increments
-    /// `expected_cversion`, so that is then reset to the listing's value.
+    /// Applies the events that have arrived while the list was being started, without counting them
+    /// in `expected_cversion`, the `cversion` that the server should have.
     ///
     /// The watch was set before the listing, so `listed_cversion` may already include an event's
     /// change. Counting that change twice would hide a missed event later.
@@ -149,6 +149,7 @@ impl Store {
     /// If the change came after the listing, `expected_cversion` is now too low. At worst, the
     /// background task then drops a correct list, and the next take lists again.
     fn apply_early_events(&self, listed_cversion: i32) {
+        // `with_updated_list` applies and counts the events. The closure undoes the counting.
         self.list_cache.with_updated_list(|list| list.expected_cversion = listed_cversion);
     }
 

@@ -70,7 +70,6 @@ pub(super) struct EntryKey {
     pub(super) name: Arc<str>,
 }
 
-/// What the server returns to start a cached list.
 pub(super) struct InitialListing {
     /// The recursive watch on the queue's node.
     pub(super) watcher: Watcher,
@@ -111,7 +110,7 @@ impl CachedList {
         EntryKey { rank, distance, name: entry.name.into() }
     }
 
-    /// Adds an entry, and returns whether it is new.
+    /// Returns whether the entry is new.
     pub(super) fn insert(&mut self, key: EntryKey) -> bool {
         if let Some(id) = self.id(&key) {
             self.by_id.insert((id, key.clone()));

@@ -54,7 +54,6 @@ impl ListCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records whether the queue, which was just listed, is long enough for a cached list.
     pub(crate) fn set_listed_length(&self, entries: usize, start_list_above: usize) {
         self.lock().was_long = entries > start_list_above;
     }
@@ -131,7 +130,7 @@ impl ListCache {
     fn drop_list_if_outdated(&self, stat: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_outdated = self.with_updated_list(|list| {
-            // This access has marked the list as used, but a check must not keep it alive.
+            // Undo the mark that `with_updated_list` has set: this check must not count as use.
             list.is_used = was_used;
             stat.is_none_or(|stat| list.has_missed_events(stat.cversion))
         });
