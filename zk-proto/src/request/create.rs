@@ -80,7 +80,7 @@ impl Request for Create2<'_> {
 
     fn ephemeral_changes(&self, visit: &mut dyn FnMut(EphemeralChange<'_>)) {
         if self.mode.is_ephemeral() {
-            // Outside a `multi`, this is the only operation.
+            // `index` is the position in a `multi`, and 0 for a single request.
             visit(EphemeralChange::Create { index: 0 });
         }
     }
@@ -129,8 +129,8 @@ impl Request for Create2<'_> {
     }
 }
 
-/// Creates a node and returns only its path, which every server supports. Not for containers and
-/// TTL nodes.
+/// Creates a node and returns only its path. Every server supports this request. It cannot create
+/// containers or TTL nodes.
 #[derive(Clone, Debug)]
 pub struct Create<'a>(pub Create2<'a>);
 

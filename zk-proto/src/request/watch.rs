@@ -130,7 +130,7 @@ watch_requests! {
     /// 3.5.0.
     CheckWatches
 
-    /// Removes watches from the server, but not from the session. Since 3.5.0. To cancel a watch,
-    /// drop or [`unwatch`](crate::session::Session::unwatch) it: the session does the rest.
+    /// Removes watches from the server only: the client's `Session` still tracks them. Since 3.5.0.
+    /// To cancel a watch on both sides, drop or [`unwatch`](crate::session::Session::unwatch) it.
     RemoveWatches
 }

@@ -107,9 +107,11 @@ impl WriteBatcher {
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
-        // Wait until the queue has room for a copy of the operation. The copy is about as large as
-        // the operation in a server's log, not counting chroot, default ACL and auth identities.
-        let bytes = op.logged_bytes(&Chroot::default(), None, 0);
+        // Wait until the queue has room for a copy of the operation. Estimate the copy's size as
+        // that in a server's log, without the parts that are added later.
+        let default_acl = None;
+        let auth_bytes = 0;
+        let bytes = op.logged_bytes(&Chroot::default(), default_acl, auth_bytes);
         let id = self.queue.with(|queue| queue.push(bytes));
         let _guard = RemoveOnDrop { batcher: self, id };
         let admitted = poll_fn(|cx| self.queue.with(|queue| queue.poll_admitted(id, cx.waker()))).await;
@@ -124,18 +126,18 @@ impl WriteBatcher {
 
     /// Runs `change`, and spawns a sender if a write is then ready and none is running.
     fn update_and_start_sender<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
-        let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.try_start_sender()));
+        let (output, must_start_sender) = self.queue.with(|queue| (change(queue), queue.try_start_sender()));
         if must_start_sender {
             let sender = Sender { queue: self.queue.clone(), is_done: false };
             self.client.spawn(|client| async move { sender.run(&client).await });
         }
-        changed
+        output
     }
 
     /// Returns the error for a write that was unfinished when the client ended. `sent` says whether
     /// it may have reached a server.
     fn ended_error(&self, sent: Sent) -> Error {
-        // `client_ended_error` assumes that nothing was sent. Only `Ended` can say otherwise.
+        // If the write may have been sent, use `Error::Ended`, which has a field to say so.
         match client_ended_error(&self.client) {
             error if sent == Sent::No => error,
             Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent },
@@ -158,11 +160,11 @@ impl SharedQueue {
     /// Runs `change` under the lock, and calls the wakers after unlocking.
     fn with<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = change(&mut queue);
+        let output = change(&mut queue);
         let to_wake = mem::take(&mut queue.to_wake);
         drop(queue);
         to_wake.into_iter().for_each(Waker::wake);
-        changed
+        output
     }
 }
 

@@ -31,12 +31,13 @@ const SINGLE_REQUEST_BATCHES: u32 = 4;
 /// Increases with each write.
 pub(super) type WriteId = u64;
 
-/// The ids mark the steps: `next_to_batch <= next_to_admit <= next_id`.
+/// Invariant: `next_to_batch <= next_to_admit <= next_id`.
 #[derive(Default)]
 pub(super) struct WriteQueue {
     next_id: WriteId,
     writes: BTreeMap<WriteId, Write>,
     next_to_admit: WriteId,
+    /// The size of the writes that are admitted, but not yet batched.
     admitted_bytes: usize,
     latest_batch: Vec<WriteId>,
     next_to_batch: WriteId,
@@ -172,7 +173,6 @@ impl WriteQueue {
         if self.single_request_batches_left == 0 { SendMode::TransactionFirst } else { SendMode::SingleRequests }
     }
 
-    /// Passes the results of the latest batch to its callers.
     pub(super) fn set_results(&mut self, results: Vec<Outcome>) {
         self.single_request_batches_left = self.single_request_batches_left.saturating_sub(1);
         for (id, result) in self.latest_batch.iter().zip(results) {

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_content_is_a_number_and_the_token_of_its_term() {
+    fn a_record_parses_as_an_epoch_and_an_optional_token() {
         for (data, expected) in [
             ("", Some((0, 0))),
             ("7", Some((7, 0))),

@@ -39,7 +39,6 @@ impl ElectionLayout {
     }
 }
 
-/// Parses the name of a participant's node.
 fn parse_contender(name: &str) -> Option<Contender<'_>> {
     let number = name.rsplit_once("latch-").and_then(|(_, number)| Number::parse(number))?;
     Some(Contender { name, number })

@@ -188,7 +188,6 @@ impl Drop for Observation {
 }
 
 impl Publisher<Observed> {
-    /// Sets the state, and wakes waiting callers if it has changed.
     fn publish(&self, observed: Observed) {
         self.update(|known| {
             let has_changed = *known != observed;
@@ -200,7 +199,7 @@ impl Publisher<Observed> {
 
 /// The background task of an `Observation`. Runs until that is dropped or the client closes.
 async fn watch(client: Background, contenders: ContenderQueue, publisher: Publisher<Observed>) {
-    // Use the background client, which unlike the queue's own does not keep the session open.
+    // The client in `contenders` would keep the session open. The background client does not.
     let contenders = ContenderQueue { client: Client::clone(&client), ..contenders };
     first! {
         () = publisher.unsubscribed() => {},

@@ -26,12 +26,12 @@ pub(in crate::session) enum ConfirmedBy {
     AnyReply,
     /// The rule for ClickHouse Keeper, where a follower answers reads without telling its leader.
     PingOrWrite,
-    /// Only a successful `sync` or write, because the server has throttled a periodic `sync`. It
-    /// does that without asking its leader, so it may be cut off.
+    /// Only a successful `sync` or write. Applies after the server has throttled a periodic `sync`,
+    /// which leaves open whether the server can still reach its leader.
     SyncOrWrite,
-    /// The server is read-only: it is cut off from the quorum, which may expire the session.
+    /// No reply counts: the server is read-only, and the quorum may expire the session without it.
     NoReply,
-    /// Any reply of a read-only server that alone knows the session, so no leader can expire it.
+    /// Any reply counts: the session exists only on this read-only server, so no leader expires it.
     LocalReply,
 }
 
@@ -139,7 +139,6 @@ impl Contact {
         self.last_frame_progress = Some(now);
     }
 
-    /// Records that no frame is partly received any more.
     #[inline]
     pub(crate) fn handle_frame_end(&mut self) {
         self.last_frame_progress = None;
@@ -235,7 +234,6 @@ impl Contact {
 /// For tests in virtual time, which skip the heartbeats of an idle connection.
 #[cfg(feature = "test-hooks")]
 impl Contact {
-    /// Returns whether no heartbeat is unanswered and no frame is partly received.
     pub(crate) fn is_idle(&self) -> bool {
         self.pings_in_flight.is_empty() && !self.is_in_frame()
     }

@@ -18,12 +18,14 @@ pub(super) const PINGS_PER_TIMEOUT: u64 = 4;
 
 /// How many `sync`s a client with guards sends per session timeout.
 ///
-/// The margin must cover two `sync` intervals. With a timeout of 12 s and a margin of 3 s:
+/// A follower reports its clients' activity to the leader only periodically. So the client can
+/// overestimate the session's life by two `sync` intervals, which must fit into the margin. With a
+/// timeout of 12 s and a margin of 3 s:
 ///
-/// * 0 s: the leader last learns that the client is alive.
-/// * 1.5 s: the follower answers a `sync`, and is cut off before its next report to the leader.
-/// * 3 s: it has kept answering reads, but cannot answer this `sync`. The client stops getting
-///   replies, and overestimates the session's life by at most 3 s.
+/// * 0 s: the follower reports the client, so the leader expires the session at 12 s.
+/// * 1.5 s: the follower answers a `sync`, and is then cut off. It still answers reads.
+/// * 3 s: the follower cannot answer the next `sync`, so replies stop. The client expects expiry by
+///   3 + 12 = 15 s, and gives up its guards one margin earlier: by 12 s, just in time.
 const SYNCS_PER_TIMEOUT: u64 = 2 * PINGS_PER_TIMEOUT;
 
 impl Liveness {

@@ -12,7 +12,7 @@
 //! | 1.5 s | `sync_at`: with guards, check that the server reaches its leader |
 //! | 3 s | `ping_at`: send a heartbeat |
 //! | 8 s | `leave_at`: leave the silent server, in time to reach another (earlier with guards) |
-//! | 9 s | `valid_until`: guards are lost (while connected, at `connected_lapse_deadline`) |
+//! | 9 s | `valid_until`: guards are lost (they *lapse*) |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
 //!
 //! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The driver asks
@@ -57,9 +57,8 @@ pub enum Lapse {
 enum State {
     /// The session has not connected yet, or has ended.
     Unconnected,
-    /// Not every reply confirms the session ([`ConfirmedBy`]): only the leader expires sessions,
-    /// and a server may answer without reaching it. After it has throttled a `sync`, only a `sync`
-    /// or write counts (`SyncOrWrite`). If it is read-only, usually nothing does (`NoReply`).
+    /// The [`Contact`] records the connection's traffic, and decides which replies confirm the
+    /// session. Not all do, because a server may answer while it is cut off from the leader.
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -68,11 +67,9 @@ enum State {
     },
 }
 
-/// Tracks until when the session is certainly alive, and derives the connection's deadlines.
 #[derive(Debug)]
 pub(super) struct Liveness {
     state: State,
-    /// The session timeout.
     timeout_nanos: u64,
     /// How much earlier than `earliest_expiry` guards end. See [`Config::validity_margin`].
     margin_nanos: u64,
@@ -80,7 +77,6 @@ pub(super) struct Liveness {
     confirmed: Option<Instant>,
     /// How long the last connection took to become ready: the estimate for the next one.
     connect_nanos: u64,
-    /// Whether the client holds any guard.
     pub(super) has_guards: bool,
     /// Turns off the periodic `sync`, which checks that the server still reaches its leader.
     #[cfg(feature = "test-hooks")]
@@ -127,6 +123,7 @@ impl Liveness {
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
     pub(super) fn handle_handshake(&mut self, sent: Instant, confirmed_by: ConfirmedBy) {
+        // `NoReply` means that the server is read-only, and cannot confirm the session.
         if confirmed_by != ConfirmedBy::NoReply {
             self.confirmed = self.confirmed.max(Some(sent));
         }
@@ -144,7 +141,8 @@ impl Liveness {
     /// Returns whether a successful reply can skip `handle_reply`, because the session is already
     /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
     ///
-    /// Under `SyncOrWrite`, `handle_reply` must see every reply, to notice when throttling ends.
+    /// After a throttled `sync` (`SyncOrWrite`), this is false, because `handle_reply` must see
+    /// every reply to notice when the throttling ends.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent)
@@ -194,7 +192,7 @@ impl Liveness {
         Duration::from_nanos(self.connect_nanos)
     }
 
-    /// Returns when a leader that has heard of every answered message may expire the session.
+    /// Returns when the session may expire, if the leader has heard of every answered message.
     pub(super) fn earliest_expiry(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout_nanos))
     }
@@ -218,6 +216,7 @@ impl Liveness {
             State::Suspended { cause, .. } => *cause,
             State::Unconnected => Lapse::Disconnected,
             State::Connected(contact) => match contact.confirmed_by {
+                // A throttled `sync` causes the first state, and a read-only server the second.
                 ConfirmedBy::SyncOrWrite => Lapse::Throttled,
                 ConfirmedBy::NoReply => Lapse::ReadOnly,
                 // Replies do count on this connection, so they must have come too late.

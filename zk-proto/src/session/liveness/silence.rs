@@ -20,9 +20,9 @@ impl Liveness {
         Some(at.max(contact.grace_until))
     }
 
-    /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
-    /// default ends guards earlier, so its excess is subtracted. The margin is capped at half the
-    /// timeout, so the excess is at most a quarter.
+    /// Returns for how long a server may be silent: normally two thirds of the timeout. If the
+    /// margin is 1 s above the default, guards lapse 1 s earlier, so this is 1 s shorter. It cannot
+    /// underflow, because the margin is capped at half the timeout.
     #[inline]
     pub(crate) fn max_silence_nanos(&self) -> u64 {
         let excess_margin = self.capped_margin_nanos().saturating_sub(self.default_margin_nanos());
@@ -31,9 +31,9 @@ impl Liveness {
 
     /// Returns when to leave a silent server in order to reach another one before guards are lost.
     ///
-    /// It reserves twice the duration of the last connect, plus a sixth of the timeout as slack.
-    /// With a 12 s timeout and a 0.5 s connect, that is 3 s, so it leaves at 6 s. It never leaves
-    /// before 4 s (a third of the timeout), so the server can answer the heartbeat sent at 3 s.
+    /// The move gets twice the duration of the last connect, plus a sixth of the timeout as slack.
+    /// With a 12 s timeout and a 0.5 s connect, the client leaves at 9 - (1 + 2) = 6 s. It always
+    /// waits a third of the timeout (4 s), so that the server can answer the heartbeat sent at 3 s.
     #[inline]
     fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
         if !self.has_guards || !contact.has_other_address {

@@ -19,7 +19,7 @@ pub(super) struct Additions {
     is_extended: bool,
 }
 
-/// What each pending read stores.
+/// Whether a pending read is counted as an addition, and in which generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Registration {
     NotAnAddition,
@@ -76,8 +76,8 @@ impl Additions {
         }
     }
 
-    /// Counts a read that an awaited read has triggered. It joins the previous generation, so it is
-    /// awaited too.
+    /// Counts a read as awaited, by giving it the previous generation. Used for reads that an
+    /// awaited read triggers, such as those of the children of `/new`.
     pub(super) fn insert_awaited(&mut self, read: &mut Registration) {
         self.remove(read);
         *read = Registration::Generation(self.generation.wrapping_sub(1));

@@ -54,9 +54,9 @@ impl Mirror {
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // The server is overloaded, so the cache falls behind. Add the read to the latest
-            // resync, even a finished one, so that the cache is stale until the read is answered. A
-            // lost read does not need this, because the reconnect starts a new resync.
+            // The server is overloaded, so mark the cache as stale until this read is answered.
+            // Adding the read to the latest resync does that, and reopens the resync if it has
+            // ended. A lost read does not need this, because the reconnect starts a new resync.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         } else {
             self.pending_reads.requeue(pending);
@@ -89,8 +89,8 @@ impl Mirror {
         match (answer, pending.expected) {
             (Answer::Lost, _) => false,
             (Answer::Refused(_), _) => !answer.is_throttled(),
-            // This answer comes from a deletion event, not from a request. If another event has
-            // arrived since, the node may exist again, so ask the server before removing it.
+            // After a deletion event, the cache assumes `Absent` without sending a request. If
+            // another event has followed, the node may exist again, so ask the server.
             (Answer::Absent, Expected::Deleted) => !sent.is_outdated,
             // The cache expected no change, so it read only the `Stat`. If that differs, the resent
             // read fetches the data.
@@ -133,11 +133,11 @@ impl Mirror {
 
     fn apply_refusal(&mut self, path: &Arc<str>, error: Error, sent: &SentRead) {
         let before = self.errors.insert(path.clone(), error.clone());
-        // On a new `NoAuth`, check the root too: the client may have lost its permission
-        // for the whole tree, which sends no event. Skip this if the read is part of a
-        // resync, because the resync has just read the root.
+        // On a new `NoAuth`, check the root too: the client may have lost its permission for the
+        // whole tree, which sends no event. A resync has just read the root anyway.
         let is_newly_denied = error == NO_AUTH && before.is_none();
-        if is_newly_denied && !sent.follow_ups_block_resync && self.root_error().is_none() {
+        let is_part_of_resync = sent.follow_ups_block_resync;
+        if is_newly_denied && !is_part_of_resync && self.root_error().is_none() {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }
         if before != Some(error) {

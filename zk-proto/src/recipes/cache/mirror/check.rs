@@ -22,7 +22,7 @@ impl Mirror {
         path: &Arc<str>,
         reply: &Result<Option<Stat>, Error>,
     ) {
-        // Nodes with errors are read again anyway.
+        // The last read of this node was refused, and is retried anyway.
         if self.errors.contains_key(path) {
             return;
         }
@@ -49,8 +49,8 @@ impl Mirror {
         } else {
             !stored.matches_stat(stat)
         };
-        // After a reconnect, a *resync* compares the whole tree with the server. If the latest one
-        // has not reached this node's child list yet, leave the list to it.
+        // After a reconnect, a *resync* rereads the whole tree. Skip a child list that the latest
+        // resync has yet to read.
         let is_list_resynced = stored.list.checked_in_resync == self.pending_reads.resync_id();
         let is_list_outdated = is_list_resynced && !stored.list.is_current_for(stat);
 

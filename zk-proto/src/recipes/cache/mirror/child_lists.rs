@@ -19,24 +19,25 @@ impl Mirror {
     /// Applies the child list of the node at `path`. `stat` is that node's, or `None` if the
     /// request asked only for names.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
-        // If an event or a resync (a reread of the tree) has followed the request, another list
-        // will follow. This one is still useful if it has a `stat`, whose `czxid` shows whether
-        // `path` was recreated.
+        // The list may be outdated if a watch event or a resync (a reread of the whole tree) came
+        // while the request was in flight. The request is then resent.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let stored = self.nodes.get(path);
-        if stored.is_some() && stat.is_none() && !is_list_current {
-            return;
-        }
-        // A current list needs no `stat` for this: recreating the node would have caused an event.
-        let is_unknown_or_recreated =
-            stored.is_none_or(|stored| stat.is_some_and(|stat| stat.czxid != stored.node.stat.czxid));
+        let is_unknown_or_recreated = match (self.nodes.get(path), stat) {
+            (None, _) => true,
+            (Some(stored), Some(stat)) => stat.czxid != stored.node.stat.czxid,
+            // Recreating the node would have caused an event, and there was none.
+            (Some(_), None) if is_list_current => false,
+            // There is no way to tell, so wait for the next list.
+            (Some(_), None) => return,
+        };
         if is_unknown_or_recreated {
-            // A parent must be stored before its children. The `stat` is enough for the hidden root
-            // of a `ChildrenCache`. Any other node must be read first, and is then listed again.
-            let Some(root_stat) = stat.filter(|_| self.scope.is_hidden_root(path)) else {
-                return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
-            };
-            self.store_hidden_root(root_stat);
+            // A parent must be stored before its children.
+            match stat {
+                // Callers never see the root of a `ChildrenCache`, so its data is not needed.
+                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
+                // Read the node's data first. Its children are then listed again.
+                _ => return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent),
+            }
         }
         if is_list_current {
             self.mark_listed(path, stat);
@@ -74,7 +75,7 @@ impl Mirror {
             child.truncate(prefix_len);
             child.push_str(name);
             let is_new = sorted_stored.binary_search_by(|stored| (**stored).cmp(&child)).is_err();
-            // A listed child was recreated if its parent was, or if it was seen deleted earlier.
+            // Reread a stored child if it was recreated: its parent is new, or it was seen deleted.
             let needs_read = is_new || is_parent_new || self.removals.contains(&child);
             // The parent is in the cache's scope, so only the child has to be tested.
             if needs_read && self.scope.includes_given_parent(&child) {

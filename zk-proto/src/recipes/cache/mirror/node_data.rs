@@ -41,7 +41,7 @@ impl ChildList {
             WatchMode::Recursive => Self::Unknown,
             // Only a listing sets a one-shot child watch, so even a leaf needs one.
             WatchMode::PerNode if !stored.list.is_watched => Self::Unknown,
-            // One-shot events name no child, so use this `Stat` as a newer, empty list.
+            // This `Stat` is newer than the last listing, and shows that no child is left.
             WatchMode::PerNode if is_leaf => Self::Empty,
             WatchMode::PerNode if is_list_resynced => Self::HasOneShotWatch,
             WatchMode::PerNode => Self::Unknown,
@@ -76,8 +76,8 @@ impl Mirror {
             Entry::Vacant(place) => {
                 // A node that the scope hides is still stored, as the parent of its children.
                 let mut is_visible = self.scope.shows(path);
-                // If `/new` replaces `/old`, callers see both changes at once: `/new` is hidden
-                // until `/old` is removed. Hiding a recreated node would make its path disappear.
+                // While the removal of `/old` is delayed, hide `/new`, so that callers see both
+                // changes at once. Do not hide a recreated node: callers already see its path.
                 if is_visible && !replaces_visible_node && self.removals.is_any_waiting() {
                     self.removals.show_after_wait(path);
                     is_visible = false;
@@ -103,10 +103,10 @@ impl Mirror {
             return;
         }
         match ChildList::of(stored, is_new, &stat, self.watch_mode, resync_id) {
-            // The two most common cases come first, to save the call of the scope's filter.
+            // The two most common cases precede the scope check, which may call a user's filter.
             ChildList::HasRecursiveWatch => {}
             ChildList::EmptyFromStart => {
-                // After an event during its flight, the read is resent, and that reply decides.
+                // If an event arrived while the read was in flight, wait for the resent read.
                 if !sent.is_outdated {
                     stored.list.mark_listed(Some(&stat), resync_id);
                 }

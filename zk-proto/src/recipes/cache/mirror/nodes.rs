@@ -24,7 +24,6 @@ pub struct CachedNode {
     pub stat: Stat,
 }
 
-/// A node, and what is known about its list of children.
 #[derive(Debug)]
 pub(super) struct StoredNode {
     pub(super) node: Arc<CachedNode>,
@@ -63,13 +62,13 @@ impl StoredNode {
 /// uses a `getChildren` reply to read the new children and remove the missing ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChildListState {
-    /// From the `Stat` in that reply. If it has none, from the `Stat` that led to the request.
+    /// From the node's `Stat` in the `getChildren` reply, or else from `mark_needs_listing`.
     counters: ChildCounters,
     /// Whether the cache has handled the child list for these `counters`.
     is_listed: bool,
-    /// Whether the list has set a watch that has not fired yet.
+    /// Whether a watch will report the next change of the children.
     pub(super) is_watched: bool,
-    /// The last resync (comparison of the whole tree with the server) that found the list complete.
+    /// The id of the last resync (a reread of the whole tree) in which the children were listed.
     pub(super) checked_in_resync: u32,
 }
 
@@ -162,7 +161,7 @@ impl Nodes {
         self.nodes.iter()
     }
 
-    /// Returns the paths that follow `path`, which need not be there.
+    /// Returns the paths that follow `path`, which need not be stored.
     pub(super) fn paths_after(&self, path: &str) -> impl Iterator<Item = &Arc<str>> {
         self.nodes.range::<str, _>((Bound::Excluded(path), Bound::Unbounded)).map(|(path, _)| path)
     }

@@ -9,14 +9,14 @@
 //!
 //! * **A resync.** After a disconnect, the cache rereads the tree. These reads *block* the resync:
 //!   the cache is stale until they are answered.
-//! * **A removal.** A read that may add a node is an *addition*. Suppose that `/old` is deleted
-//!   while `/new` is being read. Callers must not see a cache with neither, so `/old` stays until
-//!   that read is answered: the addition is *awaited*. One that is queued later normally is not.
+//! * **A removal.** Suppose that `/old` is deleted while `/new` is being read. Callers must not see
+//!   a cache with neither, so `/old` stays until that read is answered. A read that may add a node
+//!   is an *addition*. It is *awaited* if a removal waits for it.
 //!
 //! The life of a read:
 //!
 //! 1. A `queue_*` method queues it, and `take_next` puts it in flight.
-//! 2. When the reply arrives, `end_flight` is called. A lost read skips to `requeue`.
+//! 2. When the reply arrives, `end_flight` is called. If the read was lost, only `requeue` follows.
 //! 3. `end_addition` and `stop_blocking_resync` release what has waited for the read.
 //! 4. An outdated read returns to the queue with `requeue`. Any other ends with `remove_if_done`.
 
@@ -151,7 +151,7 @@ impl PendingReads {
         } else {
             self.additions.insert(&mut entry.addition);
         }
-        // No change was reported, so a read in flight will do, unless it predates the resync.
+        // If the same read is in flight, its reply is recent enough, unless it predates the resync.
         let is_already_sent = entry.sent.is_some_and(|sent| sent.resync_id == self.resync_id);
         if !is_already_sent {
             self.table.schedule(index);
@@ -192,7 +192,7 @@ impl PendingReads {
         let entry = self.table.at(pending.index)?;
         let InFlight { resync_id, is_outdated } = entry.sent.take()?;
         let is_awaited = self.additions.is_awaited(entry.addition);
-        let follow_ups_block_resync = entry.blocks_resync || self.has_overtaken_resync(&pending.path);
+        let follow_ups_block_resync = entry.blocks_resync || self.is_ahead_of_resync(&pending.path);
         if pending.expected.needs_request() {
             self.in_flight -= 1;
         }
@@ -233,16 +233,17 @@ impl PendingReads {
 
     /// Returns whether the resync has yet to read `path` or its parent.
     ///
-    /// Reads that an event has caused normally do not block a resync, or steady changes would keep
-    /// it from ending. But their follow-ups must block it in this case:
+    /// If so, the follow-ups of any read of `path` must block the resync, or this could happen:
     ///
     /// 1. An event makes the cache list `/a`. That reveals `/a/b`, whose read is a follow-up.
     /// 2. The resync reads `/a`, finds its children already listed, and queues nothing.
-    /// 3. Unless the follow-up blocks it, the resync ends without `/a/b`.
+    /// 3. The resync ends before `/a/b` is read.
     ///
-    /// The same holds for the parent: if an event has made the cache store `/a/b`, the resync's
-    /// listing of `/a` finds nothing new, and reads nothing below `/a/b`.
-    fn has_overtaken_resync(&self, path: &str) -> bool {
+    /// The parent matters because the resync's listing of `/a` skips a child that an event has
+    /// already added, and so reads nothing below that child.
+    ///
+    /// Other reads that events cause do not block a resync, or it might never end on a busy tree.
+    fn is_ahead_of_resync(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }
 

@@ -142,7 +142,7 @@ impl ReadTable {
     fn insert(&mut self, entry: Entry) -> u32 {
         let index = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
-            u32::try_from(self.slots.len() - 1).expect("memory ends before four billion reads")
+            u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 reads are pending")
         });
         self.indices.add(entry.hash, index);
         self.slots[index as usize] = Some(entry);

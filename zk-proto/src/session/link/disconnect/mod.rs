@@ -36,15 +36,16 @@ impl<T, W: Clone> Session<T, W> {
         self.record_disconnect(&cause);
         let backoff = self.backoff_after(&cause);
 
-        // A deliberate move needs no back-off. But it dials only when the driver next passes in the
-        // time, because calls such as `set_servers` leave `self.now` stale.
+        // A deliberate move needs no back-off: with `None`, the session dials as soon as the driver
+        // passes in the time. It cannot dial now, because `self.now` may be out of date.
         let backoff_until = if left_on_purpose { None } else { Some(self.now + backoff) };
         self.go_offline(backoff_until, &server, cause);
 
         if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
         }
-        // This dial was to double-check a reported expiry (see `local_session`). The report stands.
+        // Another server has reported the session as expired, and this dial was to ask the previous
+        // server whether it still has the session. The dial failed, so accept the expiry.
         if has_expiry_check_failed {
             return self.end(End::Expired);
         }
@@ -83,8 +84,8 @@ impl<T, W: Clone> Session<T, W> {
     fn record_silence(&mut self, cause: &DisconnectReason) {
         let is_silent = *cause == DisconnectReason::Silence;
         self.stalled_at = if is_silent { self.phase.stage() } else { None };
-        // If a name has several addresses, each has a timeout of its own, before the attempt's
-        // deadline. One silent address does not mark the server as silent.
+        // A timeout before the attempt's deadline concerns only one of the host name's addresses,
+        // so it does not mark the whole server as silent.
         let is_address_timeout = self.phase.attempt().is_some_and(|attempt| attempt.deadline > self.now);
         self.rotation.note_silence(is_silent && !is_address_timeout);
     }
@@ -113,7 +114,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records whether all servers have now failed, which ends a fail-fast connect.
+    /// Records a failed *round*, one dial to each server. That ends a fail-fast connect.
     fn record_failed_round(&mut self, cause: &DisconnectReason) {
         if *cause != DisconnectReason::Left && self.dials_since_stable as usize >= self.dials_per_round() {
             self.has_failed_round = true;
@@ -156,9 +157,9 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(registry) = self.watches.existing() {
             registry.link_lost(oldest_unrestored_zxid);
         }
-        // Stop any status probe, and the `Resync` events that tell persistent watches of a gap. The
-        // next link starts those anew.
+        // Close any probe, an extra connection that asks a server for its status.
         self.probe = None;
+        // Stop sending `Resync` events to persistent watches. The next link starts them anew.
         self.resync = None;
         // An oversized request or reply may have caused the disconnect, and would do so again. So
         // count the loss towards the resend limits, and make later batches smaller.
@@ -174,8 +175,11 @@ impl<T, W: Clone> Session<T, W> {
         self.set_state(State::Suspended { cause, valid_until });
     }
 
-    /// A closing session normally ends with its link. It reconnects if it has left the link on
-    /// purpose with requests still queued, or if it may have ephemeral nodes or unanswered writes.
+    /// Returns whether a closing session can end with this link. It reconnects instead if:
+    ///
+    /// * it has left the link on purpose, and requests are still queued, or
+    /// * it may have unanswered writes, or ephemeral nodes that would otherwise stay until it
+    ///   expires.
     fn is_done_closing(&self, left_on_purpose: bool) -> bool {
         let has_more_to_send = left_on_purpose && !self.send_queue.is_empty();
         self.closing.is_some() && !has_more_to_send && !self.has_ephemerals_or_writes_at_stake()

@@ -24,16 +24,16 @@ impl<T, W: Clone> Session<T, W> {
         let has_link_replied = ready.has_replied;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_link_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // A request without the `resend` option is in `to_resend` only if it had no effect. So it
-        // counts as never sent.
+        // If the caller has not allowed a resend, `should_resend` has found that the request had no
+        // effect. So it counts as never sent.
         to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
 
         let first_to_fail = self.first_write_to_fail(&lost);
-        let unsendable = self.send_queue.remove_where(|entry| is_unsendable(entry, first_to_fail));
+        let failed_in_queue = self.send_queue.remove_where(|entry| must_fail(entry, first_to_fail));
 
         // Each request returns to its original position, and keeps its time limit.
         to_resend.into_iter().rev().for_each(|entry| self.send_queue.put_back(entry));
-        for entry in lost.into_iter().chain(unsendable) {
+        for entry in lost.into_iter().chain(failed_in_queue) {
             let error = entry.lost_repeatedly_error(has_link_replied).unwrap_or(RequestError::Lost);
             self.fail_entry(entry, error);
         }
@@ -41,14 +41,14 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// That is the oldest lost or queued write that the program has made itself
-    /// (`WriteKind::Program`), and not through a recipe. Writes that allow a resend are exempt.
+    /// That is the oldest lost or queued write that the program has made directly
+    /// (`WriteKind::Program`). Writes that allow a resend are exempt. Suppose that a write of a
+    /// recipe, such as a lock, is lost while these writes are queued:
     ///
-    /// * The program may pipeline creates of `/a` and `/a/b`. If the first fails, the second must
-    ///   fail too. So must a later write of a recipe, such as a queue's `put` that announces `/a`.
-    /// * Its queued writes fail even if only a recipe's write was lost: it may rely on that too.
-    /// * Recipes' writes before that id can still be sent: a recipe awaits a write before it relies
-    ///   on it.
+    /// 1. Another recipe's write. It is kept, because recipes await the writes they depend on.
+    /// 2. The program's create of `/a`. It is the first to fail, because a program may pipeline
+    ///    writes that depend on each other.
+    /// 3. A later write. It fails even if it is a recipe's, because it may refer to `/a`.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -76,11 +76,11 @@ impl<T, W: Clone> Session<T, W> {
     }
 }
 
-/// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are those
-/// that the server has refused as unknown; a suspected lack of support is not enough.
+/// Returns whether to resend a request that was in flight on a lost link. `refused_ops` are the
+/// operations that a refusal on that link has shown to be unsupported.
 fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, has_link_replied: bool) -> bool {
-    // A request without a caller was either abandoned, or made by the session for this link. One
-    // that has overtaken the queue, such as a lock holder's check, has no place to return to.
+    // A request without a caller was abandoned, or made by the session for this link only. A
+    // prioritized request has skipped the send queue's order, so it has no position to return to.
     let can_requeue = matches!(entry.owner, Owner::Caller { .. }) && !entry.is_prioritized;
     if !can_requeue {
         return false;
@@ -105,7 +105,7 @@ fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, has_link_replied: bool
 ///
 /// An unsent write fails with `Lost` as well. If it were reported as not sent, its caller would
 /// resubmit it at once, without the lost write that it may rely on.
-fn is_unsendable<T>(entry: &Entry<T>, first_write_to_fail: Option<RequestId>) -> bool {
+fn must_fail<T>(entry: &Entry<T>, first_write_to_fail: Option<RequestId>) -> bool {
     let is_for_lost_link = matches!(entry.owner, Owner::Session(_));
     let follows_lost_write = first_write_to_fail.is_some_and(|first| entry.id >= first);
     is_for_lost_link || (follows_lost_write && entry.is_write() && !entry.resend)

@@ -35,9 +35,8 @@ const FIRST_FACTS: usize = 4;
 pub(in crate::session) struct History {
     /// `None` until the first incident, to keep the session small.
     log: Option<Box<Log>>,
-    /// The difference between the wall clock and the driver's clock at the last comparison, in
-    /// nanoseconds.
-    wall_ahead: Option<i64>,
+    /// The wall clock minus the driver's clock, at the last comparison.
+    wall_offset_nanos: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +82,7 @@ impl History {
     pub(crate) fn record_wall_clock(&mut self, wall: Duration, now: Instant, last_confirmed: Option<Instant>) {
         let nanos = i64::try_from(wall.as_nanos()).unwrap_or(i64::MAX);
         let ahead = nanos.saturating_sub_unsigned(now.as_nanos());
-        let previously_ahead = self.wall_ahead.replace(ahead).unwrap_or(ahead);
+        let previously_ahead = self.wall_offset_nanos.replace(ahead).unwrap_or(ahead);
         let jump = Duration::from_nanos(u64::try_from(ahead.saturating_sub(previously_ahead)).unwrap_or_default());
         if jump >= MIN_FACT_DURATION {
             let log = self.log();
@@ -95,7 +94,6 @@ impl History {
     pub(crate) fn record_disconnect(&mut self, lost: LostLink) {
         let log = self.log();
         log.forget_harmless_facts(Some(lost.last_confirmed));
-        // `last_heard` is when the client last heard from the server.
         let silent_for = lost.at.saturating_since(lost.last_heard);
         let fact =
             FactKind::Disconnected { server: lost.server.clone(), reason: lost.reason.clone(), silent: silent_for };
@@ -110,11 +108,10 @@ impl History {
     }
 
     /// Records whether the server's host has acknowledged, at the TCP level, the bytes sent on
-    /// `link`. The client has just given up that connection.
+    /// `link`: either the lost connection, or a later dial that has failed.
     pub(crate) fn record_delivery(&mut self, link: LinkId, delivery: Delivery) {
         let Some(Log { lost: Some(lost), facts, .. }) = self.log.as_deref_mut() else { return };
-        // The driver also calls this for failed dials during the outage. `lost.delivery` describes
-        // only the connection whose loss began the outage, so they must not overwrite it.
+        // `lost.delivery` describes only the connection whose loss began the outage.
         if lost.link == link {
             lost.delivery = Some(delivery);
         }
@@ -210,7 +207,6 @@ impl History {
         self.log.as_deref().map(|log| (&log.driver_lateness).into()).unwrap_or_default()
     }
 
-    /// Returns the number of losses for each cause.
     pub(crate) fn losses(&self) -> Vec<(&'static str, u64)> {
         self.log.as_deref().map(|log| log.losses_by_cause.clone()).unwrap_or_default()
     }
@@ -237,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_is_late_from_ten_milliseconds() {
+    fn lateness_below_ten_milliseconds_is_not_recorded() {
         let mut history = History::default();
         let counts = [9, 10, 11].map(|millis| {
             history.record_late_driver(Duration::from_millis(millis), Instant::ORIGIN, None);

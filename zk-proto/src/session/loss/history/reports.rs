@@ -68,7 +68,7 @@ impl History {
             FactKind::DialsFailed { server, .. } => Some(server.clone()),
             _ => None,
         });
-        // No connection was lost, but `diagnose` needs one. Pretend that one was closed at `since`.
+        // `diagnose` needs a `LostLink`, and there is none. Pretend that one was closed at `since`.
         let placeholder = LostLink {
             link: crate::LinkId(0),
             server: failed_server?,
@@ -108,7 +108,7 @@ impl History {
     }
 }
 
-/// Changing servers on purpose is not a loss, unless it takes a third of the session timeout.
+/// Changing servers on purpose is not a loss, if it takes under a third of the session timeout.
 fn is_quick_deliberate_move(lost: &LostLink, now: Instant) -> bool {
     lost.reason == DisconnectReason::Left && now.saturating_since(lost.at) < lost.timeout / 3
 }

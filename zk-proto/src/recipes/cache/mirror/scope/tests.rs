@@ -27,7 +27,7 @@ fn a_depth_counts_from_the_root() {
         Case { root: "/", depth: 2, path: "/a/b", is_included: true },
     ];
     for Case { root, depth, path, is_included } in cases {
-        assert_eq!(scope(root, depth).includes(path), is_included, "{path} from {root} to {depth}");
+        assert_eq!(scope(root, depth).includes(path), is_included, "{path}, root {root}, depth {depth}");
     }
 }
 
@@ -55,5 +55,5 @@ fn a_node_that_is_not_accepted_still_leads_to_its_children() {
         assert_eq!((scope.shows(path), scope.includes(path)), (shows, includes), "{path}");
     }
     // At depth 1 the node's children are out of scope too, so there is no reason to read it.
-    assert!(!Scope { depth: 1, ..scope }.includes("/a/hidden"), "neither shown nor entered");
+    assert!(!Scope { depth: 1, ..scope }.includes("/a/hidden"), "a hidden leaf must be excluded");
 }
