@@ -77,6 +77,7 @@ pub fn sequence(path: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(10)?..)?;
     // `parse` alone would accept a leading `+`.
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
+    // The server's counter is an `i32`.
     let number = digits.parse().ok().filter(|number| *number <= i32::MAX.unsigned_abs());
     if is_number { number } else { None }
 }

@@ -59,7 +59,7 @@ fn paths_are_translated_to_the_servers_view() {
 }
 
 #[test]
-fn a_sequential_create_at_the_root_stays_inside() {
+fn a_sequential_create_at_the_root_stays_in_the_chroot() {
     let app = root("/app");
 
     assert_eq!(app.to_server_sequential("/"), "/app/");
@@ -72,7 +72,7 @@ fn a_sequential_create_at_the_root_stays_inside() {
 }
 
 #[test]
-fn nothing_is_copied_where_there_is_nothing_to_join() {
+fn to_server_borrows_unless_it_must_concatenate() {
     assert!(matches!(root("").to_server("/a"), Cow::Borrowed("/a")));
     assert!(matches!(root("/app").to_server("/"), Cow::Borrowed("/app")));
     assert!(matches!(root("/app").to_server(CONFIG_NODE), Cow::Borrowed(CONFIG_NODE)));

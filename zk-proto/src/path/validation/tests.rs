@@ -93,7 +93,7 @@ fn every_character_is_judged_as_java_judges_it() {
 }
 
 #[test]
-fn messages_name_path_reason_and_place() {
+fn a_message_has_the_path_reason_and_position() {
     let error = validate("/a/b\n").unwrap_err();
 
     assert_eq!(error.to_string(), r#"invalid path "/a/b\n": character U+000A at byte 4 is not allowed"#);

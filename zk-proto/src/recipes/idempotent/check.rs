@@ -50,7 +50,7 @@ impl RetriedCall<'_> {
             1 if is_same_data(&found, &data) => Finding::Applied(stat),
             // The first of these writes may have been this call's.
             2.. => Finding::Unknown,
-            // The only write was another client's, or the next version was not reached.
+            // The only write had other data, or the next version was not reached.
             _ => Finding::NotApplied,
         })
     }
@@ -102,8 +102,8 @@ impl RetriedCall<'_> {
         })
     }
 
-    /// Returns the current `Stat` for a `set_data` whose resend has returned the `Stat` in
-    /// `resent`. The call has already waited for the lost attempt to arrive.
+    /// Updates `resent`, the `Stat` that a resent `set_data` has returned. Call it after waiting
+    /// for the lost attempt to arrive.
     ///
     /// Without an expected version, the write can be applied twice. Suppose that the resend creates
     /// version 5. A stalled server then delivers the lost attempt, which creates version 6. The

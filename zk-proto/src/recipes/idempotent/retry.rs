@@ -10,8 +10,7 @@
 //!    caller could delete the node, and the late write would create it again.
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A `set_data` or `delete` takes the same steps. `recover` runs them, except for step 4 after a
-//! successful resend. That read is in `recover_if_lost`, because its timeout is no error.
+//! A `set_data` or `delete` takes the same steps.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -67,11 +66,10 @@ pub(super) struct LostAttempt {
 #[derive(Clone, Copy)]
 pub(super) struct ResendOptions {
     pub(super) session: SessionId,
-    /// How many lost connections this write may have caused. The first attempt's counts as 1.
+    /// How many disconnects this write may have caused, including that of its first attempt.
     pub(super) disconnects: u8,
 }
 
-/// How resending has ended.
 enum ResendOutcome<T> {
     Applied(T),
     /// The server has refused the resend, or the write was lost too often.
@@ -134,7 +132,7 @@ impl<'a> RetriedCall<'a> {
             timer.await
         });
 
-        // `first!` is a biased `select!`. Boxing keeps a call without a lost reply small.
+        // `first!` is a biased `select!`. Boxing the rare recovery keeps this future small.
         let success = first! {
             result = Box::pin(self.recover(operation, tracker, lost)) => result?,
             elapsed = &mut time_limit => return Err(match elapsed {
@@ -146,7 +144,7 @@ impl<'a> RetriedCall<'a> {
             Success::Final(applied) => return Ok(applied),
             Success::MayBeOutdated(applied) => applied,
         };
-        // Step 4, after a successful resend.
+        // Step 4, after a successful resend. The write is done, so a timeout is no longer an error.
         first! {
             refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
@@ -241,13 +239,12 @@ impl<'a> RetriedCall<'a> {
         match finding {
             Finding::Applied(applied) => Ok(applied),
             Finding::NotApplied => Err(error),
-            // The call must now return an error that admits that the write may have been applied.
             Finding::Unknown => match error.code() {
-                // The error is `LostRepeatedly`, which admits it already.
+                // `LostRepeatedly` already says that the write may have been applied.
                 None => Err(error),
-                // An exception, documented on `IdempotentCall`: the node is gone, so nothing of the
-                // write remains.
+                // The node is gone, so nothing of the write remains either way.
                 Some(ErrorCode::NoNode) => Err(error),
+                // The server's error would wrongly promise that nothing was applied.
                 Some(_) => Err(Error::Lost),
             },
         }

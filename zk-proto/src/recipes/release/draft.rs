@@ -38,8 +38,8 @@ use crate::{
     request::{Delete, Op, SetData, Version},
 };
 
-/// The version of a draft's node when it is created. The writer's later transactions expect version
-/// 0. Flagging the draft for deletion raises the version, and so makes them fail.
+/// The writer's transactions expect this version of the draft's node. Flagging the draft for
+/// deletion raises the version, and so makes them fail.
 const UNFLAGGED_VERSION: Version = Version::Exactly(0);
 
 /// A release that this client is writing. Dropping it deletes the marker.
@@ -50,7 +50,6 @@ pub(super) struct Draft<'a> {
     marker: OwnNode,
 }
 
-/// The outcome of an attempt to publish a draft.
 pub(super) struct DraftAttempt<'a> {
     pub(super) result: WriteAttempt,
     /// The complete draft, if publishing it met a conflict. A retry can reuse it.
@@ -65,7 +64,7 @@ impl<'a> Draft<'a> {
         Self { store, name: name.into(), path: store.paths.release(name), marker }
     }
 
-    /// Writes all of the release except its manifest. `Applied` means that it can be published.
+    /// Writes everything except the manifest. After `Applied`, the draft can be published.
     pub(super) async fn write(
         &self,
         retries: &RetryLoop<'_>,
@@ -138,8 +137,8 @@ impl<'a> Draft<'a> {
         };
         let find = || async { Ok(exists_after_sync(client, session, created_path).await?.map(|_| ())) };
         write_or_find(client, write, find).await?;
-        // Servers keep their last 500 transactions in memory, whatever their size. If `ops` were
-        // large, this sends tiny *padding* transactions, so that fewer of the 500 are large.
+        // Servers keep their last 500 transactions in memory. To limit their heap use, follow a
+        // large transaction with tiny ones that change nothing.
         let applied_transactions = 1;
         WriteBudget::new(client).send_padding_transactions(&ops, applied_transactions);
         Ok(())
@@ -148,6 +147,7 @@ impl<'a> Draft<'a> {
     async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
         self.discard_if_refused(&error);
         match (&error, ErrorClass::of(&error)) {
+            // Waits for a new session, in which the caller writes a new draft.
             (_, ErrorClass::SessionOver) => retries.next_session().await,
             // Another client has deleted the draft, or flagged it for deletion.
             (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {

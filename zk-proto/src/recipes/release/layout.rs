@@ -76,7 +76,6 @@ pub(super) fn parse_pointer(pointer: &[u8]) -> Result<&str, CodecError> {
     if number(name).is_some() { Ok(name) } else { Err(CodecError::new(format!("{text:?} does not name a release"))) }
 }
 
-/// The state of a release, as its node says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReleaseState {
     Writing,
@@ -86,7 +85,6 @@ pub(super) enum ReleaseState {
     Leaving,
 }
 
-/// What a complete release contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Manifest {
     pub(super) settings: usize,
@@ -128,11 +126,13 @@ impl ReleaseState {
 /// Both are preceded by their length, as a big-endian `u64`. It detects missing and damaged
 /// settings, but does not protect against forgery.
 fn checksum(settings: &Settings) -> u64 {
-    let mut sum = 0xCBF2_9CE4_8422_2325_u64;
+    const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
+    const FNV_PRIME: u64 = 0x0000_0100_0000_01B3;
+    let mut sum = FNV_OFFSET_BASIS;
     let mut add = |bytes: &[u8]| {
         let length = (bytes.len() as u64).to_be_bytes();
         for byte in length.iter().chain(bytes) {
-            sum = (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3);
+            sum = (sum ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     };
     for (key, data) in settings {

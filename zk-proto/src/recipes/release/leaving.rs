@@ -53,8 +53,8 @@ impl Store {
             };
         }
         if result == TxnResult::MarkerOverQuota {
-            // The release itself may have used up the quota, so test the marker with a read. A
-            // missing marker stays missing: the writer creates it only once, with the release.
+            // The release may have filled the quota, so look for the marker with a read instead.
+            // There is no race: a writer creates its marker only once, together with the release.
             let is_writer_alive =
                 sync_then_read(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
             if is_writer_alive {

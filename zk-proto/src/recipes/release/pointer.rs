@@ -85,8 +85,8 @@ impl Store {
             let attempt = match pointer {
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(prior_pointer) => {
-                    // Another client may be about to flag this release for deletion, with a
-                    // versioned write. Rewriting the same data makes that write fail.
+                    // Rewrite the release's node unchanged, to raise its version. A client that is
+                    // about to flag it for deletion then gets `BadVersion`.
                     let rewrite = SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) };
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
                     let switch = Switch { prior_pointer, name, release_write, required_session: None };
@@ -111,8 +111,7 @@ impl Store {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
-            // The server may lag behind the leader. `read_latest` syncs first, unless the server is
-            // read-only.
+            // The server may lag, so read again, after a `sync` if the server can do one.
             match retries.retry_step(|| Found::read_latest(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),
@@ -122,8 +121,8 @@ impl Store {
         if let Some(pointer) = pointer {
             return Ok(PointerCheck::AsExpected(PointerState::Known(PriorState::present(&pointer.stat))));
         }
-        // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
-        // whether a child was created since.
+        // The caller will create the pointer. If that reply is lost, it compares the parent's
+        // `Stat` with this one to see whether a child was created.
         let stat_parent = || async {
             // Creating `<root>/releases` also creates `root`, the parent of the pointer.
             ensure_container(client, &paths.releases, self.acl.as_deref()).await?;

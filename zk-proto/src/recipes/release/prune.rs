@@ -62,14 +62,14 @@ impl Store {
 
     async fn prune_once(&self, deleted: &mut usize) -> Result<(), Error> {
         let releases = self.releases().await?;
-        // Another client may make an old release current at any time. If it does so after this
-        // read, `try_set_leaving` fails, because it checks the pointer's version. Without a
-        // pointer, that check is impossible.
+        // `try_set_leaving` checks the pointer's version, in case another client makes an old
+        // release current after this read. Without a pointer to check, nothing is safe to delete.
         let Some(pointer) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
+        // A malformed pointer gives "", which matches no release.
         let current_name = layout::parse_pointer(&pointer.data).unwrap_or_default();
         let mut published_seen = 0;
         // Newest first, so that the newest `self.keep` published releases stay.
-        for StoredRelease { name, found: node, .. } in releases.iter().rev() {
+        for StoredRelease { name, node, .. } in releases.iter().rev() {
             // Skip nodes that this recipe has not written.
             let Some(state) = ReleaseState::decode(&node.data) else { continue };
             let is_published = matches!(state, ReleaseState::Published(_));
@@ -81,7 +81,7 @@ impl Store {
                 continue;
             }
             let is_leaving = matches!(state, ReleaseState::Leaving);
-            // `try_set_leaving` returns false if either node has changed, or a writer is at work.
+            // Flagging fails if the release or the pointer has changed, or the writer is alive.
             if is_leaving || self.try_set_leaving(name, node, &pointer).await? {
                 delete_recursive(&self.client, &self.paths.release(name)).await?;
                 *deleted += 1;

@@ -81,6 +81,7 @@ impl Store {
             let release = NewRelease { name: &name, manifest: &manifest, batches: &batches };
 
             let attempt = match pointer {
+                // Retry: the next `check_pointer` creates the pointer's parent again.
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(prior_pointer) if batches.len() <= 1 => {
                     self.publish_in_one_transaction(&retries, prior_pointer, &release).await?
@@ -99,7 +100,7 @@ impl Store {
 
     /// Returns the name for a new release, or `None` when the time is up.
     async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Option<String>, Error> {
-        let Some(names) = retries.retry_step(|| self.names()).await? else { return Ok(None) };
+        let Some(names) = retries.retry_step(|| self.names_or_create_parent()).await? else { return Ok(None) };
         let guid = retries.within_deadline(Guid::in_any_session(&self.client)).await?;
         Ok(guid.map(|guid| layout::next_name(&names, guid)))
     }
@@ -123,7 +124,7 @@ impl Store {
         if let Some(draft) = reused_draft {
             return draft.publish(retries, prior_pointer, release.manifest.clone()).await;
         }
-        // Other clients may delete a draft once its writer's session has ended.
+        // A draft belongs to one session. Once that ends, other clients may delete it.
         let Some(session) = retries.within_deadline(wait_for_session(&self.client)).await? else {
             return Ok(DraftAttempt { result: WriteAttempt::TimedOut, unpublished: None });
         };
@@ -149,8 +150,8 @@ impl Store {
         let switch = Switch { prior_pointer, name, release_write: ReleaseWrite::Publish, required_session: None };
         let attempt = self.apply_switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // If `ops` were large, follow them with tiny transactions that change nothing. Fewer of
-            // the 500 that a server keeps in memory are then large.
+            // To limit the servers' heap use (see above), follow a large transaction with tiny
+            // ones that change nothing.
             let applied_transactions = 1;
             WriteBudget::new(&self.client).send_padding_transactions(&ops, applied_transactions);
         }

@@ -1,4 +1,4 @@
-//! Lists and creates the nodes of [`ConfigReleases`](super::ConfigReleases): see [`layout`].
+//! Lists and creates the nodes of *releases*, the versions of a configuration: see [`layout`].
 
 use std::sync::Arc;
 
@@ -32,8 +32,7 @@ pub(super) struct Store {
 pub(super) struct StoredRelease {
     number: u64,
     pub(super) name: String,
-    /// The data and `Stat` of the release's node.
-    pub(super) found: Found,
+    pub(super) node: Found,
 }
 
 impl Store {
@@ -45,9 +44,8 @@ impl Store {
         self.create_op(path, Bytes::clone(data), CreateMode::Persistent)
     }
 
-    /// Returns the names of all releases, complete or not. Creates their parent if it is missing,
-    /// because the caller is about to add a release.
-    pub(super) async fn names(&self) -> Result<Vec<String>, Error> {
+    /// Lists all releases, complete or not, for a caller that is about to add one.
+    pub(super) async fn names_or_create_parent(&self) -> Result<Vec<String>, Error> {
         match self.client.get_children(&self.paths.releases).resend().await {
             Ok((names, _)) => {
                 Ok(names.iter().filter(|name| layout::number(name).is_some()).map(str::to_string).collect())
@@ -63,7 +61,7 @@ impl Store {
     /// Returns the releases that can be made current, sorted by number.
     pub(super) async fn published(&self) -> Result<Vec<StoredRelease>, Error> {
         let mut published = self.releases().await?;
-        published.retain(|release| is_published(&release.found));
+        published.retain(|release| is_published(&release.node));
         Ok(published)
     }
 
@@ -75,8 +73,8 @@ impl Store {
         };
         let numbered = names.iter().filter_map(|name| Some((layout::number(name)?, name)));
         let reads = numbered.map(|(number, name)| async move {
-            let found = Found::read(&self.client, &child(&self.paths.releases, name)).await?;
-            Ok::<_, Error>(found.map(|found| StoredRelease { number, name: name.to_string(), found }))
+            let node = Found::read(&self.client, &child(&self.paths.releases, name)).await?;
+            Ok::<_, Error>(node.map(|node| StoredRelease { number, name: name.to_string(), node }))
         });
         let mut releases = Vec::new();
         for read in join_all(reads).await {

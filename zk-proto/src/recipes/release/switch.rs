@@ -104,9 +104,9 @@ impl Store {
             }
         };
         loop {
-            // Calls `send`, and `check` if the reply is lost. It resends while the lost copy may
-            // still reach the leader. Both copies expect the same state of the pointer, so a
-            // successful resend makes the lost copy fail permanently.
+            // Calls `send`, then `check` if the reply is lost, and resends if the lost write may
+            // still arrive. `Permanent`: once a resend has changed the pointer, the lost write can
+            // never pass its compare-and-set.
             let attempt = conditional::write(&self.client, ResendEffect::Permanent, send, check).await?;
             if matches!(attempt, WriteAttempt::NotApplied) && switch.is_session_usable(&self.client) {
                 // `send` has already backed off if necessary.
@@ -133,12 +133,9 @@ impl Store {
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
-        // With `in_session`, a request fails without being sent if the session has ended. A resend
-        // must not fail that way: the client needs the server's reply to learn what became of the
-        // first copy.
-        //
-        // Resending in a later session is safe. `ops` delete the marker, so the transaction fails
-        // once the server has expired the required session.
+        // Bind only the first copy to the session. A resend has to reach a server even in a later
+        // session, because its reply helps to decide whether the first copy was applied. That is
+        // safe: `ops` delete the ephemeral marker, so they fail once its session has expired.
         if let (Transmission::First, Some(session)) = (transmission, switch.required_session) {
             multi = multi.in_session(session);
         }
@@ -172,9 +169,9 @@ impl Store {
         if let Some(verdict) = release_node.and_then(|node| switch.release_write.verdict(&node)) {
             return Ok(verdict);
         }
-        // The release's node proves nothing, so decide by the pointer, whose data is unique. A
-        // pointer that is still absent may have been created and deleted again. That would have
-        // changed the parent's `pzxid`.
+        // The release's node proves nothing, so look for `new_data` in the pointer. If the switch
+        // was to create the pointer, also read the parent: its `pzxid` changes even if the pointer
+        // was created and deleted again.
         let parent = match switch.prior_pointer {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,

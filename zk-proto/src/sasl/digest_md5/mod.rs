@@ -140,7 +140,7 @@ impl Exchange {
             let first_offered = challenge.realms.first().map(Vec::as_slice);
             return self.build_response(&challenge, first_offered);
         };
-        // Compare it as the server has encoded it.
+        // `challenge.realms` are in the wire encoding.
         let realm = encode_for_wire(configured_realm, challenge.is_utf8)?;
         let accepts_any_realm = challenge.realms.is_empty();
         if !accepts_any_realm && !challenge.realms.contains(&realm) {
@@ -189,14 +189,14 @@ const NOT_LATIN_1: &str = "user or password is outside of Latin-1, and the serve
 /// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
 fn encode_for_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
     // Without UTF-8, the bytes to send are the same as the bytes to hash.
-    if is_utf8 { Ok(text.into()) } else { encode_for_hash(text, false).ok_or_else(|| NOT_LATIN_1.into()) }
+    if is_utf8 { Ok(text.into()) } else { encode_for_hash(text, is_utf8).ok_or_else(|| NOT_LATIN_1.into()) }
 }
 
 /// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
 /// whenever that is possible, even if it is sent as UTF-8.
 fn recode_for_hash(text: &[u8], is_utf8: bool) -> Vec<u8> {
     match core::str::from_utf8(text) {
-        Ok(text) if is_utf8 => encode_for_hash(text, true).unwrap_or_else(|| text.into()),
+        Ok(text) if is_utf8 => encode_for_hash(text, is_utf8).unwrap_or_else(|| text.into()),
         Ok(_) | Err(_) => text.into(),
     }
 }

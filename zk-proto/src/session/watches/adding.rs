@@ -13,8 +13,8 @@
 //! | child | persistent, if there is no recursive one | no watch |
 //! | persistent | recursive | the recursive watch again |
 //!
-//! The first two rows apply to every server. The last applies unless the server is known to keep
-//! both watches. [`can_carry`] has the reasons for these pairs.
+//! The first two rows apply to every server version. The last is skipped if the server is known to
+//! keep both watches, as 3.9 does. [`can_carry`] has the reasons for these pairs.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -44,12 +44,13 @@ impl<W: Clone> Registry<W> {
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.one_watch_per_kind_and_state(path) {
-            // The server sets an abandoned watch too, so a persistent one can still be a carrier.
+            // A watch is `Abandoned` if its caller has dropped it before the reply. The server
+            // still sets it, so a persistent one can be a carrier.
             let is_abandoned_one_shot = watch.stage == Stage::Abandoned && !watch.kind.is_persistent();
             if is_abandoned_one_shot {
                 continue;
             }
-            // This differs from `watch.kind` only in the last row of the table above.
+            // A carried persistent watch is requested as recursive: see the table above.
             kinds.insert(watch.requested_kind());
         }
         kinds.union(persistent_kinds(self.paths.get(path).on_server))
@@ -57,7 +58,7 @@ impl<W: Clone> Registry<W> {
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     pub(super) fn wire_mode_beside(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
-        // With `persistent_unsupported` (before 3.6), the server will refuse a pending carrier.
+        // A server before 3.6 will refuse the `addWatch` that is to set the carrier.
         if !can_carry(kinds, kind) || self.persistent_unsupported {
             return WireMode::AsRequested;
         }
@@ -104,8 +105,9 @@ impl<W: Clone> Registry<W> {
     /// 3. Another queues a `getChildren /a`. By the table above, it keeps its watch flag.
     /// 4. The first caller withdraws the recursive watch.
     ///
-    /// The `getChildren` will replace the persistent watch in the child table. The session can make
-    /// up for the lost child events only from a recursive watch, so it must still send that one.
+    /// The `getChildren` will replace the persistent watch in the child table. The session must
+    /// then derive that watch's `NodeChildrenChanged` from the `NodeCreated` and `NodeDeleted` of
+    /// children. Only the recursive watch gets those, so its request must still be sent.
     fn must_supply_child_events(&self, watch: &Watch<W>) -> bool {
         let path = watch.path;
         watch.requested_kind() == WatchKind::PersistentRecursive

@@ -40,12 +40,12 @@ pub(in crate::session) struct TrackerId {
 pub(super) struct ChildTracker {
     generation: u32,
     baseline: Baseline,
-    /// The number of changes that the watches got events for since `baseline`.
+    /// How many `NodeChildrenChanged` were delivered since `baseline`.
     reported_changes: i32,
     child_watch: ChildWatch,
 }
 
-/// A state of the child list up to which all changes have been reported.
+/// The child list's last checked state. All earlier changes have been reported.
 #[derive(Debug)]
 enum Baseline {
     /// The list as of this zxid. Used while the `cversion` is not known.
@@ -127,7 +127,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Handles the reply to the `exists`. Returns the path, and the zxid from which to set the
-    /// child watch again.
+    /// child watch again. Returns `None` if there is no watch to set now.
     pub(super) fn handle_tracker_stat(
         &mut self,
         id: TrackerId,
@@ -136,11 +136,11 @@ impl<W: Clone> Registry<W> {
         notify: impl FnMut(W, WatchedEvent),
     ) -> Option<(Arc<str>, Zxid)> {
         let tracker = self.child_trackers.get_mut(&id.path).filter(|tracker| tracker.generation == id.generation)?;
-        let (since, is_missed) = match outcome {
+        let (since, missed_change) = match outcome {
             Ok(stat) => {
-                let is_missed = tracker.has_missed_change(&stat);
+                let missed_change = tracker.has_missed_change(&stat);
                 tracker.baseline = Baseline::Cversion(stat.cversion);
-                (stat.pzxid, is_missed)
+                (stat.pzxid, missed_change)
             }
             Err(ErrorCode::NoNode) => {
                 tracker.restart();
@@ -148,11 +148,12 @@ impl<W: Clone> Registry<W> {
                 return None;
             }
             Err(ErrorCode::ThrottledOp) => {
+                // Resend the `exists`.
                 self.trackers_to_check.push(id);
                 return None;
             }
-            // Normally `NoAuth`. A session that may not read the parent is owed no events for its
-            // list, so none was missed.
+            // Normally `NoAuth`. The session may not read the node, so it is not entitled to
+            // events about its children.
             Err(_) => {
                 tracker.baseline = Baseline::Zxid(last_zxid);
                 (last_zxid, false)
@@ -162,7 +163,7 @@ impl<W: Clone> Registry<W> {
         tracker.child_watch = ChildWatch::Setting;
         self.paths.get_mut(id.path).on_server.insert(List::Child);
         let server_path: Arc<str> = self.paths.text(id.path).into();
-        if is_missed {
+        if missed_change {
             self.report_missed_change(id.path, &server_path, notify);
         }
         Some((server_path, since))
@@ -197,7 +198,7 @@ impl<W: Clone> Registry<W> {
         follows_derived_event: bool,
     ) -> PersistentDelivery {
         if self.server_keeps_persistent_watch(path) {
-            // Nothing was replaced: the server itself sends all events of the persistent watch.
+            // The server sends all events of the persistent watch, so no tracker is needed.
             self.child_trackers.remove(&path);
             return self.suppress_if_catch_up(kind, zxid);
         }
@@ -210,10 +211,10 @@ impl<W: Clone> Registry<W> {
         PersistentDelivery::Deliver
     }
 
-    /// Hides the catch-up event of a child watch from a persistent watch that the server keeps. No
-    /// change is lost: that watch has had its own event or, after a reconnect, a `Resync`.
+    /// A catch-up event is meant for a one-shot child watch. A persistent watch that the server
+    /// keeps has already had an event for that change or, after a reconnect, a `Resync`.
     fn suppress_if_catch_up(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> PersistentDelivery {
-        // Since 3.9, only catch-up events lack a zxid. On ClickHouse Keeper, all events do.
+        // Since 3.9, only catch-up events lack a zxid. ClickHouse Keeper's events all lack it.
         let is_catch_up = self.events_have_zxid && zxid.is_none();
         if kind == WatchedEventKind::NodeChildrenChanged && is_catch_up {
             PersistentDelivery::Suppress

@@ -5,12 +5,12 @@
 //! avoids setting a watch whose events an existing one can supply. The new watch is then *carried*,
 //! and the existing one is its *carrier*:
 //!
-//! * Beside a persistent watch, a `getData` is sent without its watch flag.
-//! * Beside a recursive watch, the `addWatch` for a persistent watch asks for a recursive one.
+//! * If `/a` has a persistent watch, a `getData /a` is sent without its watch flag.
+//! * If `/a` has a recursive watch, a new persistent watch on `/a` is requested as recursive.
 //!
 //! After the reply, the server can lack a watch in three cases:
 //!
-//! * A read's watch was to be carried, but its carrier is gone. The session sets it after all.
+//! * A read was sent without its watch flag, but the carrier is gone. The session sets the watch.
 //! * A new recursive watch has replaced a child watch. The session sets the child watch again. That
 //!   does no harm to the recursive watch, which needs only its entry in the data table.
 //! * A recursive watch has taken the place of a persistent one. The session then starts
@@ -59,7 +59,7 @@ impl<W: Clone> Registry<W> {
             None
         } else if is_wanted && !self.has_carrier(path, kind) {
             self.change(id, path, |watch| watch.carried = false);
-            Some(self.mark_as_set(path, kind))
+            Some(self.schedule_missing_watch(path, kind))
         } else {
             // Still carried, or no longer wanted.
             None
@@ -68,13 +68,13 @@ impl<W: Clone> Registry<W> {
         if is_wanted {
             return FollowUp { unused: None, missing };
         }
-        // This removes only the caller's record. The server's watch stays while it carries others.
+        // Forget the abandoned watch. `release_unused` leaves it on the server if others need it.
         self.remove(id, path);
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Records the watch that an `addWatch` has set. `requested_kind` is recursive for a carried
-    /// persistent watch (see above). Returns the child watch that it has replaced, if any.
+    /// Records that an `addWatch` has set a watch of `requested_kind` on the server. If that has
+    /// replaced a child watch, returns the child watch, which must be set again.
     fn confirm_add_watch(
         &mut self,
         path: PathKey,
@@ -85,15 +85,16 @@ impl<W: Clone> Registry<W> {
         self.paths.get_mut(path).on_server.insert(List::of(requested_kind));
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
-        // Before 3.9, even an abandoned watch has replaced the path's others, and must carry them.
+        // Before 3.9, the new watch has replaced the path's other watches on the server. So it must
+        // carry them even if its own caller no longer wants it.
         let becomes_carrier = is_wanted || !self.server_keeps_all_kinds;
         let missing = if becomes_carrier { self.start_carrying(path, requested_kind) } else { None };
         self.track_children_if_replaced(path, last_zxid);
         missing
     }
 
-    /// Records a missing watch as set, ahead of the request that sets it.
-    fn mark_as_set(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
+    /// Returns the watch for `FollowUp::missing`, and already counts it as set.
+    fn schedule_missing_watch(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
         self.paths.get_mut(path).on_server.insert(List::of(kind));
         (Arc::from(self.paths.text(path)), kind)
     }
@@ -110,7 +111,7 @@ impl<W: Clone> Registry<W> {
         self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, is_now_carried);
         let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
         let lacks_child_watch = replaces_child_watch && self.has_watch(path, is_confirmed_child);
-        lacks_child_watch.then(|| self.mark_as_set(path, WatchKind::Child))
+        lacks_child_watch.then(|| self.schedule_missing_watch(path, WatchKind::Child))
     }
 
     /// Returns whether the server has, or is about to set, a watch that can carry one of `kind`.

@@ -6,9 +6,9 @@
 //! 2. the recursive watches on `/a/b`, `/a` and `/`;
 //! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
 //!
-//! Step 3 exists because, before 3.9, a recursive watch replaces the server's other watches on its
-//! path, but gets no `NodeChildrenChanged`. If the server does have a child watch on `/a`, its next
-//! event is a `NodeChildrenChanged` for the same deletion. A persistent watch must not get both.
+//! Step 3 is for servers before 3.9. There, the recursive watch replaces a child or persistent
+//! watch on `/a`, so the server may send no `NodeChildrenChanged`. If it does send one, as its next
+//! event, the session hides that duplicate from persistent watches.
 
 use super::{
     PathKey, Registry, Removal, Watch,
@@ -76,7 +76,7 @@ impl<W: Clone> Registry<W> {
         may_be_catch_up: bool,
         notify: &mut impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        // Step 3 of the previous event may have set this.
+        // If step 3 has just derived an event for this path, this event may be its duplicate.
         let last_event_derived_for = self.last_event_derived_for.take();
         let key = self.paths.find(event.path)?;
         if !may_be_catch_up {
@@ -127,8 +127,8 @@ impl<W: Clone> Registry<W> {
             self.track_reported_change(key);
         }
         let gets_event = |watch: &Watch<W>| match watch.kind {
-            // The server may lack this watch: a new recursive watch replaces it, until the session
-            // has set it again.
+            // The server may send no event for this watch, if the recursive one has just
+            // replaced it.
             WatchKind::Child => true,
             // `carried` marks the watches that rely on the recursive one.
             WatchKind::Persistent => derives_for_persistent && watch.carried,
@@ -138,7 +138,7 @@ impl<W: Clone> Registry<W> {
         self.notify_path(ServerEvent { kind, path: &Text::from(server_path), zxid }, key, gets_event, &mut notify)
     }
 
-    /// Takes the `PathKey` to save a second lookup: a server may send 100,000 events at once.
+    /// `key` identifies `event.path`. Passing it saves a lookup for each event.
     fn notify_path(
         &mut self,
         event: ServerEvent<'_>,

@@ -1,10 +1,10 @@
-//! The lists of watches that a server keeps, and how each kind of watch relates to them.
+//! The four lists of watched paths that a server keeps for a connection, and which events each kind
+//! of watch gets.
 
 use core::marker::PhantomData;
 
 use crate::{code::WatcherType, request::WatchKind, session::WatchedEventKind};
 
-/// The lists that a server keeps for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum List {
     Data,
@@ -63,11 +63,11 @@ pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
-        // A recursive watch omits the children that the session may not read. Before 3.9, it may
-        // also have replaced the persistent watch (ZOOKEEPER-4466).
+        // A recursive watch cannot be the carrier, because it gets no events for unreadable
+        // children. Before 3.9, it may also have replaced the persistent watch (ZOOKEEPER-4466).
         WatchKind::Child => persistent && !recursive,
-        // Before 3.9, a server cannot keep both, so the recursive watch must carry this one. It
-        // omits unreadable children, whose events `child_tracking` supplies.
+        // Here there is no choice: a server before 3.9 cannot keep both watches. `child_tracking`
+        // adds the events for unreadable children.
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }

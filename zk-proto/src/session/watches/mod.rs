@@ -62,7 +62,7 @@ impl<W> Watches<W> {
         Self { hash_key: HashKey::new([rng.next_u64(), rng.next_u64()]), registry: None }
     }
 
-    /// Returns the registry if there ever was a watch.
+    /// Returns the registry, without allocating it.
     pub(super) fn existing(&mut self) -> Option<&mut Registry<W>> {
         self.registry.as_deref_mut()
     }
@@ -76,7 +76,7 @@ impl<W> Deref for Watches<W> {
     type Target = Registry<W>;
 
     fn deref(&self) -> &Registry<W> {
-        // An empty registry finds nothing, with any key.
+        // An empty registry has no paths, so its hash key does not matter.
         self.registry.as_deref().unwrap_or(const { &Registry::new(HashKey::new([0; 2])) })
     }
 }
@@ -195,12 +195,12 @@ impl<W: Clone> Registry<W> {
         self.server_keeps_all_kinds = true;
     }
 
-    /// Returns the last transaction for which no watch has missed an event. At most `last_zxid`.
+    /// Returns the zxid up to which no watch has missed an event. At most `last_zxid`.
     pub(super) fn events_complete_until(&self, last_zxid: Zxid) -> Zxid {
         self.oldest_unrestored_zxid.map_or(last_zxid, |since| since.min(last_zxid))
     }
 
-    /// Records a disconnect, with which the server has forgotten all watches.
+    /// Handles a disconnect. The next server has none of the watches, and its version may differ.
     pub(super) fn link_lost(&mut self, oldest_unrestored_zxid: Option<Zxid>) {
         self.server_keeps_all_kinds = false;
         self.events_have_zxid = false;
@@ -243,8 +243,8 @@ impl<W: Clone> Registry<W> {
         dropped
     }
 
-    /// Returns whether the server is sure to have a persistent watch on `path`, and thus to send
-    /// all its events. Before 3.9 it never is, because another watch may have replaced that one.
+    /// Returns whether the server certainly has a persistent watch on `path`. Always false before
+    /// 3.9, where another watch may have replaced it.
     fn server_keeps_persistent_watch(&self, path: PathKey) -> bool {
         self.server_keeps_all_kinds && self.paths.get(path).on_server.contains(List::Persistent)
     }
@@ -281,8 +281,8 @@ impl<W: Clone> Registry<W> {
         self.slots.remove(id, &mut self.paths.get_mut(path).watches);
     }
 
-    /// Forgets a path once neither a caller nor the server has a watch on it. The server may still
-    /// have a watch whose removal it has throttled.
+    /// Forgets a path once neither a caller nor the server has a watch on it. `maybe_on_server` has
+    /// the watches whose removal the server has throttled.
     fn forget_path_if_unused(&mut self, path: PathKey) {
         let record = self.paths.get(path);
         if record.watches.is_empty() && record.on_server.is_empty() && record.maybe_on_server.is_empty() {

@@ -47,7 +47,7 @@ pub(super) struct PathRecord {
 /// An index beyond all records.
 const NONE: u32 = u32::MAX;
 
-/// When the last path is forgotten, the memory is released if it has room for more paths than this.
+/// An empty `Paths` releases its memory if `records` has a larger capacity than this.
 const MAX_IDLE_CAPACITY: usize = 64;
 
 /// Holes up to this total are not worth copying the text.
@@ -66,7 +66,6 @@ impl Paths {
         }
     }
 
-    /// Forgets all paths and releases the memory.
     pub(super) fn clear(&mut self) {
         *self = Self::new(self.hash_key);
     }
@@ -86,7 +85,7 @@ impl Paths {
         if self.len == 0 { None } else { self.locate(path).key }
     }
 
-    /// Adds a path, unless it was found. There must be room for it.
+    /// Adds a path, unless `locate` has found it. Check `has_room_for` first.
     pub(super) fn add(&mut self, found: PathLookup, path: &str) -> PathKey {
         if let Some(key) = found.key {
             return key;

@@ -7,8 +7,9 @@
 //! (ZOOKEEPER-4466). This has two consequences:
 //!
 //! * Removing one watch can take away the entry of another.
-//! * Setting one can too. So some watches are *carried*: they get their events through a persistent
-//!   or recursive watch of the same path. That *carrier* must stay even if its own caller is gone.
+//! * Setting a watch can overwrite another's entry. To avoid that, the session lets an existing
+//!   persistent or recursive watch *carry* the new one: supply its events. This *carrier* must stay
+//!   on the server even after its own caller has dropped it.
 //!
 //! An overloaded server may *throttle* (refuse) a removal, which then waits in
 //! [`ThrottledRemovals`]. Callers may watch the path again during the back-off. So the session does
@@ -70,6 +71,7 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
+        // `maybe_on_server` has the lists whose removal was throttled.
         let mut unused = record.on_server.union(record.maybe_on_server);
         unused.remove_all(used);
         if unused.is_empty() {
@@ -89,13 +91,13 @@ impl<W: Clone> Registry<W> {
     fn can_remove_singly(&self, list: List, all_lists: ListSet) -> bool {
         // Entries are shared only before 3.9, and only with a persistent or recursive watch.
         let may_share_entries = !self.server_keeps_all_kinds && all_lists.overlaps(PERSISTENT_LISTS);
-        // A persistent watch needs its entry in both tables, a recursive one only in the data
-        // table. So only a child watch can go, and only if there is no persistent watch.
+        // Persistent and recursive watches both need the entry in the data table, so that must
+        // stay. The entry in the child table can be removed unless a persistent watch needs it.
         !may_share_entries || (list == List::Child && !all_lists.contains(List::Persistent))
     }
 
     fn used_lists(&self, path: PathKey) -> ListSet {
-        // A tracker is a child watch of the session itself.
+        // A child tracker is a child watch that the session sets for its own use.
         let mut used = if self.child_trackers.contains_key(&path) { ListSet::of(List::Child) } else { ListSet::EMPTY };
         for watch in self.one_watch_per_kind_and_state(path) {
             used.insert(List::of(watch.kind));
@@ -109,7 +111,7 @@ impl<W: Clone> Registry<W> {
     /// Returns the lists that may hold the carrier of a carried watch.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // The server (3.9 or later, or ClickHouse Keeper) still has this watch itself.
+            // No carrier is needed: the server (3.9 or later, or ClickHouse Keeper) has this watch.
             WatchKind::Persistent if self.server_keeps_persistent_watch(watch.path) => ListSet::EMPTY,
             // The recursive watch has taken its place.
             WatchKind::Persistent => ListSet::of(List::Recursive),
@@ -124,8 +126,8 @@ impl<W: Clone> Registry<W> {
     /// Returns the removals to send now. A watch that is in use again is removed later, when its
     /// callers have dropped it.
     fn release_after_throttling(&mut self, server_path: &str, lists: ListSet) -> Vec<Removal> {
-        // The first removal may have made the registry forget the path, so add it again. If the
-        // registry is full, the unused watch stays on the server.
+        // The registry may have forgotten the path when the removal was sent, so add it again. If
+        // there is no room, the unused watch stays on the server.
         if self.paths.has_room_for(server_path) {
             let path = self.paths.add(self.paths.locate(server_path), server_path);
             let record = self.paths.get_mut(path);
@@ -149,8 +151,7 @@ impl<T, W: Clone> Session<T, W> {
     fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
         // A server drops all watches of a lost connection by itself.
         let Phase::Ready(ready) = &self.phase else { return };
-        // `unsupported` is incomplete while the session still asks for the server's features. That
-        // does no harm, because no watch is set before the answer.
+        // No watch is set until the server's features are known, so `unsupported` is reliable here.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
         if can_remove && !self.is_close_requested {
             self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {

@@ -88,7 +88,7 @@ impl Receivers {
 }
 
 /// An empty table releases its memory if it has room for more slots than this.
-const KEPT_SLOTS: usize = 64;
+const MAX_IDLE_CAPACITY: usize = 64;
 
 impl<W> Slots<W> {
     pub(super) const fn new() -> Self {
@@ -173,11 +173,12 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Sets [`Watch::carried`], which says that a watch gets its events through another, for each
-    /// confirmed watch of a path. In the others, the flag must match the request already encoded.
+    /// Updates [`Watch::carried`] (whether a watch gets its events through another) on a path.
+    /// Skips unconfirmed watches, because their requests were encoded for the old value.
     pub(super) fn recompute_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(&Watch<W>) -> bool) {
         let is_outdated = |head: &Watch<W>| head.stage == Stage::Confirmed && head.carried != is_carried(head);
-        // Each change moves a head to another group, and makes its successor the head.
+        // Checking heads is enough: a changed head leaves its group, and the next watch becomes
+        // the head.
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
             self.change_at(index, chain, |watch| watch.carried = !watch.carried);
@@ -199,7 +200,7 @@ impl<W> Slots<W> {
         self.slots[index as usize] = Slot::Free { next: self.free };
         self.free = index;
         self.len -= 1;
-        if self.len == 0 && self.slots.capacity() > KEPT_SLOTS {
+        if self.len == 0 && self.slots.capacity() > MAX_IDLE_CAPACITY {
             self.clear();
         }
     }
@@ -342,10 +343,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn many_slots_are_released_only_with_the_last_watch() {
+    fn a_large_table_frees_its_memory_only_when_empty() {
         let (mut slots, mut chain, ids) = three_watches_on_one_path();
-        // Only a table with more capacity than this releases its memory.
-        slots.slots.reserve(KEPT_SLOTS);
+        slots.slots.reserve(MAX_IDLE_CAPACITY);
 
         let left = ids.map(|id| {
             slots.remove(id, &mut chain);

@@ -39,10 +39,9 @@ impl<T, W: Clone> Session<T, W> {
         };
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // A catch-up event has no zxid, and precedes the reply to its `setWatches`. Unlike other
-        // events, it does not use up a one-shot watch that the server already has on the path, such
-        // as that of a read sent just before the `setWatches`. So the registry must still count
-        // that watch as set.
+        // An event normally uses up the server's one-shot watch on its path, but a catch-up event
+        // does not, so the registry must tell them apart. A catch-up event has no zxid, and arrives
+        // before the reply to its `setWatches`.
         let may_be_catch_up =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
         let emit_event = |watch, event| {
@@ -70,6 +69,7 @@ impl<T, W: Clone> Session<T, W> {
             (OpCode::Exists, ErrorCode::Ok) => Some(WatchKind::Data),
             (OpCode::Exists, ErrorCode::NoNode) => Some(WatchKind::Exist),
             (_, ErrorCode::Ok) => self.watches.kind(watch),
+            // The request has failed, and has set no watch.
             _ => None,
         };
         let FollowUp { unused, missing } = match kind {
@@ -78,8 +78,8 @@ impl<T, W: Clone> Session<T, W> {
         };
         self.remove_from_server(unused);
         if let Some((path, kind)) = missing {
-            // This request has replaced a child watch on the path, or has not set its own watch.
-            // The server reports only changes after the given zxid, so start from before the reply.
+            // Set the watch as of the zxid before this reply, so that the server also reports
+            // changes made while the watch was missing.
             self.submit_internal(OpCode::SetWatches, Internal::SetMissingWatch { since: zxid_before }, |out| {
                 encode_single_watch(&path, kind, zxid_before, out);
             });

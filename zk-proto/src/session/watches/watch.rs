@@ -68,15 +68,14 @@ impl<W> Watch<W> {
         self.kind.is_persistent() && self.stage == Stage::Confirmed
     }
 
-    /// Returns whether this is a carried one-shot watch whose read is unanswered. Its carrier must
-    /// stay even if given up, because the session can set the watch itself only after the reply.
+    /// Returns whether this watch belongs to an unanswered read without a watch flag. The session
+    /// cannot set it on the server before the reply, so the carrier must stay until then.
     pub(super) fn needs_carrier(&self) -> bool {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind of watch that the unanswered request sets. After the reply, returns `kind`.
-    ///
-    /// A carried persistent watch is requested as recursive, like its carrier.
+    /// Returns `kind`, except for a carried persistent watch that awaits its reply. Its `addWatch`
+    /// asks for a recursive watch, so as not to replace the recursive carrier.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

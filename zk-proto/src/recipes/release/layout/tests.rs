@@ -1,5 +1,6 @@
 use super::*;
 
+/// A release name: a number of at least 10 digits, and a UUID of 32 hex digits.
 const NAME: &str = "0000000007-0123456789abcdef0123456789abcdef";
 
 #[test]
@@ -76,10 +77,10 @@ fn a_batch_is_bounded_in_nodes_and_in_bytes() {
     let settings = |sizes: &[usize]| -> Settings {
         sizes.iter().enumerate().map(|(index, size)| (format!("{index:03}"), vec![0; *size].into())).collect()
     };
-    // The number of settings in each batch, with a limit of 1,000 bytes that includes the
-    // paths.
-    let lengths = |sizes: &[usize], nodes| -> Vec<usize> {
-        batches("/r", &settings(sizes), nodes, 1_000, |(path, data)| path.len() + data.len())
+    let max_bytes = 1_000;
+    // Returns the length of each batch. A setting counts as its data plus 6 bytes of path.
+    let lengths = |sizes: &[usize], max_nodes| -> Vec<usize> {
+        batches("/r", &settings(sizes), max_nodes, max_bytes, |(path, data)| path.len() + data.len())
             .iter()
             .map(Vec::len)
             .collect()
@@ -87,6 +88,7 @@ fn a_batch_is_bounded_in_nodes_and_in_bytes() {
     assert_eq!(lengths(&[], 3), [0; 0]);
     assert_eq!(lengths(&[1; 3], 3), [3]);
     assert_eq!(lengths(&[1; 7], 3), [3, 3, 1]);
+    // A setting over either limit gets its own batch. 7 + 7 + 506 bytes fit, but not 506 more.
     assert_eq!(lengths(&[2_000, 1, 1, 500, 500], 9), [1, 3, 1]);
     assert_eq!(lengths(&[1; 2], 0), [1, 1]);
 }

@@ -18,8 +18,8 @@ use crate::{
 
 pub(crate) use watcher::CheckedWatcher;
 
-/// A wait ends after this many checks have failed with `NoAuth`, with no success between them. Not
-/// after the first, so that a wait survives a short change of an ACL.
+/// How many `NoAuth` errors without a success in between make a recipe stop waiting. One is
+/// tolerated, because an ACL may have changed only briefly.
 const MAX_DENIED_CHECKS: u32 = 2;
 
 /// The kind of recipe that makes a check. It sets the priority under the client's rate limit.
@@ -56,7 +56,7 @@ pub(crate) async fn next_answered_check(client: &Client, path: &str) -> Result<O
     }
 }
 
-/// Waits for ever if checks are turned off.
+/// Sleeps until the next check is due, or for ever if checks are turned off.
 pub(crate) async fn wait_between_checks(client: &Client) {
     let Some(pause) = client.recheck_pause() else { return pending().await };
     _ = pause.await;

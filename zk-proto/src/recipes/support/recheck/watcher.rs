@@ -25,7 +25,7 @@ pub(crate) struct CheckedWatcher {
     checks: Option<Pin<Box<dyn Future<Output = WatchedEvent> + Send + Sync>>>,
 }
 
-/// What the read that set a watch has shown.
+/// The node's state when the watch was set.
 #[derive(Clone, Copy)]
 enum WatchedState {
     Absent,
@@ -126,7 +126,7 @@ async fn poll_for_change(
             // There may be no further check, because periodic checks can be turned off. `Resync`
             // makes the recipe read the node itself.
             Err(error) if trigger == Trigger::Reconnect && is_overload(&error) => break WatchedEventKind::Resync,
-            // The next check asks again, and the watcher reports the end of the session.
+            // Retry at the next check. If the session has ended, the inner `Watcher` reports it.
             Err(_) => {}
         }
         // An unreadable node may never get an event. Make the recipe read it, and see the error.

@@ -26,7 +26,7 @@ impl TimeLeft {
     /// Returns how long an attempt may take, so that time is left for the other servers.
     /// `last_connect_time` is how long the last link took to become ready.
     pub(crate) fn attempt_timeout(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
-        // On a slow network, a limit below the usual connect time would fail every attempt.
+        // Allow twice the last connect time, or every attempt could fail on a slow network.
         let needed_to_connect = last_connect_time * 2;
         let for_session = self.timeout_for_session(candidate, needed_to_connect);
         let Some(for_guards) = self.timeout_for_guards(candidate, needed_to_connect) else { return for_session };
@@ -44,7 +44,7 @@ impl TimeLeft {
 
     fn share_among_servers(&self, candidate: Candidate) -> Duration {
         let Candidate { is_silent, silent_servers, servers } = candidate;
-        // Servers expire a session up to a tick late, so attempts get some time even at the end.
+        // The session can outlive the budget by a server tick, so never let the budget reach 0.
         let budget = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one to retry.
         let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
@@ -53,9 +53,9 @@ impl TimeLeft {
         if is_silent { part / divisor(silent_servers) } else { part.max(MIN_ATTEMPT.of(self.timeout)) }
     }
 
-    /// The only server gets one long attempt, in case it is slow. That attempt leaves time for
-    /// three short retries. They also cover a difference between the clocks of client and server,
-    /// so this starts from `left`, and not from `budget()`, which subtracts a reserve for that.
+    /// Gives a single server one long attempt, in case it is slow, and keeps time for three short
+    /// retries. That time doubles as the reserve for clock differences, so this uses all the time
+    /// `left` instead of the smaller `budget()`.
     fn share_of_only_server(&self, needed_to_connect: Duration) -> Duration {
         let retry = MIN_ATTEMPT.of(self.timeout).max(needed_to_connect);
         let share = self.left.saturating_sub(retry * 3).max(retry);
@@ -63,8 +63,9 @@ impl TimeLeft {
         self.cap_if_taken_over(share, MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER)
     }
 
-    /// Shortens an attempt only if the saved time has a better use: a second dial of the only
-    /// server, or a dial of a server that is not silent. Otherwise a slow server is worth the wait.
+    /// Returns a limit that leaves time for another attempt before the guards expire: a retry of
+    /// the only server, or a switch from a silent server to one that answers. In other cases it
+    /// returns `None`, because the server may just be slow, and is worth the wait.
     fn timeout_for_guards(&self, candidate: Candidate, needed_to_connect: Duration) -> Option<Duration> {
         let left = self.guard_time_left?;
         let share = if candidate.servers == 1 {

@@ -27,7 +27,7 @@ const SHORTEST_ATTEMPT: Duration = Duration::from_millis(50);
 /// The shortest back-off between dials, so that a long server list does not keep the client busy.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(10);
 
-/// The pause between probes also limits each probe, so it must allow for a connect.
+/// The pause between probes is also their time limit, so it must be long enough to connect.
 const SHORTEST_PROBE_PAUSE: Duration = SHORTEST_ATTEMPT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,15 +113,15 @@ impl TimeLeft {
         if self.is_taken_over { duration.min(cap.of(self.timeout)) } else { duration }
     }
 
-    /// Returns the longest pause between two probes while the client searches `servers` servers for
-    /// a writable one, which can save the session.
+    /// Returns the longest pause between two *probes*, which ask one of `servers` whether it is
+    /// writable. A client on a read-only server must find such a server before its session expires.
     pub(super) fn max_probe_pause(&self, servers: usize) -> Duration {
         (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_PROBE_PAUSE)
     }
 }
 
-/// Returns `backoff`, or a random part of `longest` if `backoff` is longer: many clients must not
-/// all wait for the same time.
+/// Returns `backoff` if it is at most `longest`. Otherwise picks a random time up to `longest`, so
+/// that clients do not all reconnect at once.
 pub(super) fn cap_with_jitter(backoff: Duration, longest: Duration, rng: &mut Rng) -> Duration {
     if backoff <= longest { backoff } else { between(longest / 2, longest, rng) }
 }

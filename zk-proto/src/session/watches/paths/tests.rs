@@ -13,7 +13,7 @@ fn a_path_is_found_until_it_is_forgotten() {
     // The names vary in length and have multi-byte characters, to expose wrong offsets.
     let names: Vec<String> = (0..3_000).map(|number| format!("/{}/{number}", "ä".repeat(number % 7))).collect();
     let keys: Vec<PathKey> = names.iter().map(|name| paths.add(paths.locate(name), name)).collect();
-    assert_eq!(paths.add(paths.locate(&names[7]), &names[7]), keys[7], "it is there already");
+    assert_eq!(paths.add(paths.locate(&names[7]), &names[7]), keys[7], "a known path must keep its key");
 
     // Forgetting two thirds of the paths is enough to trigger a copy.
     (0..3_000).filter(|number| number % 3 > 0).for_each(|number| paths.forget(keys[number]));
