@@ -3,15 +3,15 @@
 //! When a frame of half a megabyte is dropped, the allocator usually returns its memory to the
 //! system, and the next frame causes page faults, which cost more than all copying.
 //!
-//! So the pool lends a buffer to the caller, by swapping it into the `input` that socket reads
-//! fill. Frames are slices of that buffer. The pool takes it back when it is used up, and lends it
-//! again once those frames are dropped. The caller clears the pool after a while without frames.
+//! The caller reads from its socket into a buffer, `input`, and frames are slices of that buffer.
+//! The pool *lends* a large buffer by replacing `input` with it. The pool takes a used-up buffer
+//! back, and lends it again once all its frames are dropped. An idle caller clears the pool.
 
 use alloc::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use super::frame::{FrameError, cut_frame, missing_bytes};
+use super::frame::{FrameError, bytes_to_reserve, cut_frame};
 
 /// Smaller frames need no pooled buffer.
 pub(crate) const LARGE_BYTES: usize = 128 * 1024;
@@ -24,7 +24,7 @@ pub(crate) struct BufferPool {
     buffers: VecDeque<PooledBuffer>,
     /// The buffer that was lent last. The caller may have replaced its `input` since.
     lent: Option<Extent>,
-    /// Set by `clear`, which has no access to the caller's `input`.
+    /// `clear` has no access to the caller's `input`, so it asks `recycle` to free that buffer.
     should_free_input: bool,
 }
 
@@ -59,6 +59,7 @@ impl BufferPool {
         Ok(frame)
     }
 
+    /// Replaces the empty `input` after a large frame, or frees it if `clear` has asked for that.
     fn recycle(&mut self, input: &mut BytesMut, last_frame_bytes: usize) {
         if last_frame_bytes >= LARGE_BYTES {
             self.take_back(core::mem::take(input));
@@ -78,9 +79,8 @@ impl BufferPool {
 
     /// As [`reserve_frame`](super::reserve_frame), but reuses memory for large frames.
     pub(crate) fn reserve_frame(&mut self, input: &mut BytesMut, limit_bytes: usize) -> Result<(), FrameError> {
-        // A length field may lie, so `missing` stays small until enough of the frame has arrived.
-        let missing = missing_bytes(input, limit_bytes)?;
-        let needed = input.len() + missing;
+        let additional = bytes_to_reserve(input, limit_bytes)?;
+        let needed = input.len() + additional;
         if input.capacity() >= needed {
             return Ok(());
         }
@@ -91,14 +91,13 @@ impl BufferPool {
             self.take_back(partial_frame);
             self.lend(large, input);
         } else if self.is_lent(input) {
-            // The lent buffer is used up, and little room is needed. Continue in an ordinary
-            // buffer.
+            // The lent buffer is used up, and a small, unpooled one is enough for now.
             let partial_frame = core::mem::take(input);
             input.reserve(needed);
             input.extend_from_slice(&partial_frame);
             self.take_back(partial_frame);
         } else {
-            input.reserve(missing);
+            input.reserve(additional);
         }
         Ok(())
     }
@@ -142,17 +141,17 @@ impl BufferPool {
         }
     }
 
-    /// Returns an unused buffer of this size. Prefers the one that was used last, which may still
-    /// be in the processor's cache.
+    /// Returns a free buffer of at least `bytes`. Prefers the most recently used one, which may
+    /// still be in the processor's cache.
     ///
     /// Skips buffers of more than twice the size: a payload would keep all of that memory alive,
     /// and a read would fill it with more frames than the processor's cache holds.
     fn reuse_or_allocate(&mut self, bytes: usize) -> PooledBuffer {
-        // `try_reclaim` fails while a frame still refers to the memory that is needed.
-        let index = self
-            .buffers
-            .iter_mut()
-            .rposition(|large| large.total_bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
+        let index = self.buffers.iter_mut().rposition(|large| {
+            let is_oversized = large.total_bytes / 2 > bytes;
+            // `try_reclaim` fails if the buffer is too small, or a frame still uses the memory.
+            !is_oversized && large.buffer.try_reclaim(bytes)
+        });
         let reused = index.and_then(|index| self.buffers.remove(index));
         reused.unwrap_or_else(|| PooledBuffer { buffer: BytesMut::with_capacity(bytes), total_bytes: bytes })
     }

@@ -115,8 +115,8 @@ impl<T: Jute> Jute for Option<Vec<T>> {
     }
 }
 
-/// The only trailing field that old servers and clients leave out (`readOnly`). `None` if nothing
-/// is left to read.
+/// For `readOnly`, the last field of a connect request or response. Old servers and clients omit
+/// it, which decodes as `None`.
 impl Jute for Option<bool> {
     const MIN_BYTES: usize = 0;
 

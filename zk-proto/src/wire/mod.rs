@@ -4,8 +4,8 @@
 //! buffers and vectors with a 32-bit length in front, where a length of −1 is null. Null and empty
 //! are different values and are kept apart here.
 //!
-//! Encoding cannot fail. Decoding is total: any input gives a value or a [`DecodeError`], nothing
-//! panics, and nothing is allocated by a length that the peer merely claims.
+//! Encoding cannot fail. Decoding returns a value or a [`DecodeError`] for any input. It never
+//! panics, and checks each length against the input before it allocates.
 
 mod buffer_pool;
 mod decoder;

@@ -33,7 +33,8 @@ fn a_list_is_split_between_entries_but_not_at_commas_in_ids() {
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
         // The password is `p,w`.
         "auth:bob:p,w:cdrwa",
-        // No password: after the next colon comes `Doe`.
+        // With the next entry, this reads `auth:bob:rw,digest:Doe`. `rw,digest` is not taken for a
+        // password, because `Doe` is not a set of permissions.
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
         "x509:CN=system:node:b,O=system:nodes:a",

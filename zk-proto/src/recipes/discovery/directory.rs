@@ -84,7 +84,7 @@ struct Node {
 }
 
 impl Node {
-    /// Decodes a node, unless it has not changed since `known`.
+    /// Decodes `node`, or reuses the previous result, `known`, if the node is unchanged.
     fn decode(name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
         let revision = Revision::of(&node.stat);
         if let Some(same) = known.filter(|known| known.revision == revision) {
@@ -179,8 +179,9 @@ impl ServiceView {
         self.iter().next().is_none()
     }
 
-    /// Returns the paths of nodes that do not contain an instance or that the client may not read,
-    /// with the errors. If the client may not list the instances, this is the service's own path.
+    /// Returns an error, by path, for each node that contains no instance or that the client may
+    /// not read. If the client may not list the instances, the error is at the service's own path.
+    ///
     /// An instance that the client may no longer read stays in the view as it was last read.
     pub fn unreadable(&self) -> &BTreeMap<Arc<str>, InstanceError> {
         self.unreadable.get_or_init(|| {

@@ -87,8 +87,7 @@ pub enum InstanceError {
     Refused(Error),
 }
 
-/// The field that contains the Java class of an object.
-const CLASS: &str = "@class";
+const JAVA_CLASS_FIELD: &str = "@class";
 
 const SPRING_PAYLOAD: &str = "org.springframework.cloud.zookeeper.discovery.ZookeeperInstance";
 
@@ -149,13 +148,13 @@ impl ServiceInstance {
     /// Sets the payload to an object of a Java class, for Curator's clients that expect one:
     /// `fields`, and the name of the class as `@class`.
     pub fn payload_of_class(self, class: &str, mut fields: Map<String, Value>) -> Self {
-        fields.insert(CLASS.to_string(), class.into());
+        fields.insert(JAVA_CLASS_FIELD.to_string(), class.into());
         self.payload(fields)
     }
 
     /// Returns the Java class of the payload, if it names one.
     pub fn payload_class(&self) -> Option<&str> {
-        self.payload.as_ref()?.get(CLASS)?.as_str()
+        self.payload.as_ref()?.get(JAVA_CLASS_FIELD)?.as_str()
     }
 
     /// Returns whether clients should use the instance. Spring Cloud does not use the field

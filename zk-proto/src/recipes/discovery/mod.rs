@@ -85,7 +85,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///   node out, and [reports](ServiceView::unreadable) it with the reason.
 ///
 /// An instance that a client finds may not work: its process may have died less than a session
-/// timeout ago, or its users may not reach it although ZooKeeper does. Report such instances with
+/// timeout ago, or it may be cut off from callers but not ZooKeeper. Report such instances with
 /// [`ServiceProvider::note_error`].
 ///
 /// Register each id at most once per client, and give sequential instances different ids. The
@@ -111,7 +111,6 @@ pub struct Discovery {
 /// Which fields the JSON has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Format {
-    /// All fields.
     #[default]
     Full,
     /// All but `enabled`, on which Curator's clients before 4.0 fail (CURATOR-275).
@@ -208,7 +207,6 @@ impl Discovery {
         }
     }
 
-    /// Returns the path of a service.
     fn path_of(&self, service: &str) -> Result<String, Error> {
         let path = match self.service_path {
             Some(path_of) => path_of(&self.base, service),

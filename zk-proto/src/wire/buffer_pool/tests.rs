@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use super::*;
 
-/// Above `LARGE_BYTES`, from which frames use the pool.
+/// Above `LARGE_BYTES`, so these frames use the pool.
 const FRAME_BYTES: usize = 300_000;
 /// The maximum frame size, which no test reaches.
 const LIMIT_BYTES: usize = 4 << 20;
@@ -53,7 +53,7 @@ fn memory_is_used_again_when_the_frame_in_it_is_dropped() {
 }
 
 #[test]
-fn memory_that_was_used_last_is_used_first() {
+fn the_newest_free_buffer_is_reused_first() {
     let mut buffer_pool = BufferPool::default();
     let mut input = BytesMut::new();
     let held: Vec<Bytes> = (0..5).map(|_| receive(&mut buffer_pool, &mut input).0).collect();
@@ -81,7 +81,7 @@ fn memory_is_used_again_when_frames_are_of_several_sizes() {
     // Keeps each frame alive until the next arrives, like a caller that still uses its reply.
     let mut held = None;
     while addresses.len() < 40 {
-        // Fill the spare capacity, as a socket read does. Take at least 64 bytes, to advance.
+        // Fill the spare capacity, as a socket read does. Add 64 bytes even to a full buffer.
         let room = input.capacity() - input.len();
         let (piece, after) = rest.split_at(rest.len().min(room.max(64)));
         input.extend_from_slice(piece);
@@ -99,7 +99,7 @@ fn memory_is_used_again_when_frames_are_of_several_sizes() {
     // Three buffers can be in use at once: for `held`, for the new frame, and for `input`. Allow a
     // fourth, because a free buffer may be too small for the next frame.
     let max_buffers = 4;
-    assert!(addresses.len() <= max_buffers, "{} places for 40 frames", addresses.len());
+    assert!(addresses.len() <= max_buffers, "{} buffers for 40 frames", addresses.len());
     // The allocator might repeat addresses by itself, so check that the pool really keeps buffers.
     // It cannot have all of them, because one is lent.
     assert!((1..max_buffers).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
@@ -118,8 +118,7 @@ fn the_memory_of_a_much_larger_frame_is_not_used_again() {
         input.capacity()
     });
 
-    // The pool skips a buffer of more than twice the needed size, because a frame would keep all of
-    // that memory alive.
+    // The pool skips a buffer of more than twice the needed size, and lends exact fits instead.
     assert_eq!(capacities, [4 + FRAME_BYTES; 4]);
 }
 
@@ -144,7 +143,7 @@ fn frames_of_one_size_are_read_into_their_final_place() {
 }
 
 #[test]
-fn a_buffer_that_its_owner_has_replaced_is_not_kept() {
+fn the_callers_own_buffers_are_not_pooled() {
     let mut buffer_pool = BufferPool::default();
     let mut input = BytesMut::new();
     for _ in 0..10 {

@@ -21,7 +21,7 @@ fn a_large_frame_gets_its_room_only_after_64_kib_have_arrived() {
     let mut input = length_field(3 * MIB);
     reserve_frame(&mut input, limit).unwrap();
     // About 64 KiB are expected. Any bound far below the claimed 3 MiB would do.
-    assert!(input.capacity() < 256 * KIB, "{} reserved for a mere claim", input.capacity());
+    assert!(input.capacity() < 256 * KIB, "{} bytes reserved too early", input.capacity());
 
     input.resize(64 * KIB, 0);
     reserve_frame(&mut input, limit).unwrap();
@@ -35,12 +35,12 @@ fn the_room_of_a_frame_above_four_megabytes_grows_with_what_has_arrived() {
     let mut moves = 0;
     while input.len() < 20 * MIB {
         input.resize(input.len() + 100 * KIB, 0);
-        let place = input.as_ptr();
+        let address = input.as_ptr();
         reserve_frame(&mut input, limit).unwrap();
-        moves += usize::from(input.as_ptr() != place);
+        moves += usize::from(input.as_ptr() != address);
         // `BytesMut` may double its capacity instead of growing exactly. 1 KiB is arbitrary slack.
         let most = 2 * input.len().max(4 * MIB) + KIB;
-        assert!(input.capacity() <= most, "{} of room for {}", input.capacity(), input.len());
+        assert!(input.capacity() <= most, "capacity {} for {} bytes", input.capacity(), input.len());
     }
     // About 200 reads, but only a few reallocations: the room grows to 4, 8, 16 and 32 MiB.
     // The test tolerates two more than those four.

@@ -23,9 +23,8 @@ fn errors_count_together_within_the_window_and_for_the_same_instance() {
     assert!(!errors.is_down(&instance(1), at(0), &policy));
     errors.add(instance(1), at(29), &policy);
     assert!(errors.is_down(&instance(1), at(29), &policy));
-    assert!(!errors.is_down(&instance(2), at(29), &policy), "this instance has registered again");
-    // The error at 0 s leaves the window at 30 s.
-    assert!(!errors.is_down(&instance(1), at(30), &policy), "the first one is too old");
+    assert!(!errors.is_down(&instance(2), at(29), &policy), "instance 2 has no errors");
+    assert!(!errors.is_down(&instance(1), at(30), &policy), "the error at 0 s must expire at 30 s");
     errors.add(instance(1), at(31), &policy);
     // The error at 29 s leaves the window at 59 s.
     assert!(errors.is_down(&instance(1), at(58), &policy));

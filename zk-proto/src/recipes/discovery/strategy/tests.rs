@@ -54,7 +54,7 @@ fn sticky_keeps_its_instance_until_that_is_gone_or_has_registered_again() {
     let again = DiscoveredInstance::of(ServiceInstance::new("svc", &id), Zxid(9_999));
     let other = DiscoveredInstance::of(ServiceInstance::new("svc", "other"), Zxid(1));
     pick(Strategy::Sticky, &[&other, &again], None, &mut state, || 0);
-    assert_eq!(state.last.as_ref().map(|(id, _)| id.as_str()), Some("other"), "this instance has registered again");
+    assert_eq!(state.last.as_ref().map(|(id, _)| id.as_str()), Some("other"), "expected a new random pick");
 }
 
 #[test]

@@ -20,8 +20,8 @@ use crate::{
     recipes::queue::entries::random::random_below,
 };
 
-/// A lost race adds this many times the duration of the attempt to the maximum delay. If 100 losers
-/// spread their attempts over 24 such durations, about four of them overlap.
+/// After a lost race, the attempt's duration times this factor is added to the maximum delay. Of
+/// 100 losers, only about 100 / 24 ≈ 4 then retry at the same time.
 const LOST_RACE_FACTOR: u32 = 24;
 
 /// The limit of the maximum delay, and so the longest time that the back-off can delay an item.
@@ -80,14 +80,13 @@ impl IdleBackoff<'_> {
     /// Waits for `change`, a change of the queue, and sleeps either before or after it.
     pub(super) async fn wait_for_change(&self, client: &Client, change: impl Future<Output = ()>) -> Result<(), Error> {
         if self.state.has_competitors {
-            // The change wakes all workers at the same moment. Sleeping afterwards spreads them
-            // out.
+            // The change wakes all workers at once. Sleeping afterwards spreads them out.
             change.await;
             self.sleep(client).await?;
         } else {
-            // There may be no other workers to spread out. Sleeping first still limits how often
-            // this worker lists the queue, but does not delay an item that arrives after the sleep.
-            // A lone worker can have a back-off, because its own acks wake it without a new item.
+            // The worker may be alone, and have backed off only because its own acks woke it.
+            // Sleeping first limits how often it lists the queue, but does not delay an item that
+            // arrives after the sleep.
             self.sleep(client).await?;
             change.await;
         }

@@ -35,7 +35,7 @@
 //! * **Refusals, such as by a quota or an ACL.** A refused batch does not fail `take`. The worker
 //!   continues with a single claim, which needs no marker. If the server refuses that too, `take`
 //!   returns the error.
-//! * **Watch events that an ACL suppresses.** A claim batch waits for no event.
+//! * **Missed watch events.** A claim batch waits only for replies.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -90,14 +90,15 @@ pub(super) enum ClaimBatchOutcome {
     Interrupted(Error),
 }
 
-/// The replies to the transactions of a claim batch, evaluated in queue order.
+/// The replies to the transactions of a claim batch, evaluated in queue order. Of `winner` and
+/// `interruption`, only the one that occurs first is set.
 #[derive(Default)]
 struct Evaluation {
     /// The guards of claims that were, or may have been, created but must not be used.
     unwanted_claims: Vec<OwnNode>,
-    /// The first transaction that succeeded, unless an interruption came before it.
+    /// The first transaction that succeeded.
     winner: Option<Winner>,
-    /// The first error that leaves open whether its entry is free, unless a winner came before it.
+    /// The first error that does not show its entry to be claimed or gone.
     interruption: Option<Error>,
 }
 

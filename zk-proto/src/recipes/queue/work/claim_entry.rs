@@ -16,8 +16,8 @@ use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
     ///
-    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims). That is left to it,
-    /// so that it can tell a dead letter from a lost race.
+    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims). Returning `None` for
+    /// such an item would look like a lost race.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {

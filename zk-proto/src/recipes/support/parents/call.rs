@@ -18,17 +18,18 @@ impl<'a, T> Call<'a, Create2<'a>, T> {
     /// server has answered with `NoNode`.
     ///
     /// New ancestors get the ACL from [`parents_acl`](CreateWithParents::parents_acl), or else the
-    /// client's [`default_acl`](crate::client::Builder::default_acl). Set one of them for a node
-    /// with [`Acl::read_only`], whose new ancestors are otherwise open to all clients.
-    ///
-    /// Without either, the client needs an ACL that lets it create children. It tries in turn:
+    /// client's [`default_acl`](crate::client::Builder::default_acl). If neither is set, they get
+    /// the first of these ACLs that lets this client create children:
     ///
     /// 1. The node's ACL.
     /// 2. The node's ACL, plus all permissions for the client's own identities.
     /// 3. All permissions for the identities in the node's ACL, but only if that ACL grants
     ///    `CREATE` to none of them.
     ///
-    /// If all fail, the call returns [`NoAuth`](ErrorCode::NoAuth) and creates nothing.
+    /// If none does, the call returns [`NoAuth`](ErrorCode::NoAuth) and creates nothing.
+    ///
+    /// For a node with [`Acl::read_only`], rule 3 can open the new ancestors to all clients. Set
+    /// `parents_acl` or `default_acl` to avoid that.
     ///
     /// ```
     /// # use zk_proto::client::{Client, Error};

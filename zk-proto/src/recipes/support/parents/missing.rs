@@ -19,8 +19,8 @@ use crate::{
 };
 
 /// Creates `path` and its missing ancestors. `modes[0]` is the mode of `path`, `modes[1]` that of
-/// its parent, and so on. `path_role` says whether the caller's ACL is meant for `path` itself
-/// (`Node`) or for a child of it (`Parent`).
+/// its parent, and so on. `path_role` is `Target` if the caller gave its ACL for `path` itself,
+/// and `Ancestor` if for a child of `path`.
 pub(super) fn create_missing<'a>(
     client: &'a Client,
     path: &'a str,
@@ -44,12 +44,12 @@ pub(super) fn create_missing<'a>(
             // Other clients rely on the chroot, so it must not be a container.
             let mode =
                 if is_chroot_or_above { CreateMode::Persistent } else { mode_at(&client, modes, levels_above_path) };
-            let role = if path_role == Role::Node && levels_above_path == 0 {
-                Role::Node
+            let role = if path_role == Role::Target && levels_above_path == 0 {
+                Role::Target
             } else if is_chroot_or_above {
-                Role::Chroot
+                Role::ChrootOrAbove
             } else {
-                Role::Parent
+                Role::Ancestor
             };
             match create_one(&client, next, acl_source, mode, role).await {
                 Ok(()) => _ = missing.pop(),
@@ -68,7 +68,7 @@ pub(super) fn create_missing<'a>(
 fn mode_at(client: &Client, modes: &[CreateMode], level: usize) -> CreateMode {
     match modes.get(level) {
         Some(mode) => *mode,
-        // The program chooses whether the ancestors of a container are containers too.
+        // Persistent, unless the client has the setting `container_ancestors`.
         None if modes.contains(&CreateMode::Container) => client.ancestor_mode(),
         None => CreateMode::Persistent,
     }
@@ -113,18 +113,18 @@ async fn create_one(
 /// Where a missing node is in the path, which decides its ACL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The node that the caller's ACL is meant for.
-    Node,
-    /// A node above it.
-    Parent,
-    /// A node above it that is the chroot, or above the chroot.
-    Chroot,
+    /// The node for which the caller gave its ACL.
+    Target,
+    /// An ancestor of the target, below the chroot.
+    Ancestor,
+    /// Any other ancestor of the target.
+    ChrootOrAbove,
 }
 
 /// The ACL that the caller has given.
 #[derive(Clone, Copy)]
 pub(super) enum AclSource<'a> {
-    /// The ACL of one node.
+    /// The ACL of the target alone.
     OneNode(Option<&'a [Acl]>),
     /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
     /// recipe must be able to create them again.
@@ -137,15 +137,7 @@ impl<'a> AclSource<'a> {
     /// Returns the ACL for a missing node, or `None` for the client's default. `path` is the full
     /// path on the server, so `client` must have no chroot.
     ///
-    /// The client may have a general default ACL, and an *override* for this path. `override_for`
-    /// returns only the override, and `for_node` either one.
-    ///
-    /// | source | role | first choice | second | third |
-    /// |---|---|---|---|---|
-    /// | `AllNodes` | any | given | | |
-    /// | others | `Node` | given | override | general |
-    /// | `Recipe` | `Parent` | override | given | general |
-    /// | others | others | override | general | given |
+    /// The client may have a general default ACL, and overrides of it for some paths.
     async fn acl_for(self, client: &Client, path: &str, role: Role) -> Result<Option<Cow<'a, [Acl]>>, Error> {
         let acl = match self {
             Self::AllNodes(acl) => return Ok(Some(acl.into())),
@@ -153,14 +145,16 @@ impl<'a> AclSource<'a> {
             Self::OneNode(Some(acl)) | Self::Recipe(Some(acl)) => acl,
         };
         // `/` is the parent of a node such as `/a`. It always exists, so its ACL is never used.
-        if role == Role::Node || path == "/" {
+        if role == Role::Target || path == "/" {
             return Ok(Some(acl.into()));
         }
-        let takes_default = client.default_acl().is_some_and(|default| match (self, role) {
-            (Self::Recipe(_), Role::Parent) => default.override_for(path).is_some(),
+        let uses_default = client.default_acl().is_some_and(|default| match (self, role) {
+            // A recipe's ACL covers this node, so only an override takes precedence.
+            (Self::Recipe(_), Role::Ancestor) => default.override_for(path).is_some(),
+            // `acl` was not given for this node, so either kind of default takes precedence.
             _ => default.for_node(path).is_some(),
         });
         // `derive_from_child` extends `acl` if it would keep this client from creating the child.
-        if takes_default { Ok(None) } else { parent_acl::derive_from_child(client, path, acl).await.map(Some) }
+        if uses_default { Ok(None) } else { parent_acl::derive_from_child(client, path, acl).await.map(Some) }
     }
 }

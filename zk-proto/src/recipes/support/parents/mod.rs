@@ -6,11 +6,11 @@
 //! a persistent node.
 //!
 //! Each `ensure_*` function creates one node and everything above it, through [`create_missing`].
-//! They differ in its last three arguments:
+//! They differ in these arguments:
 //!
 //! * [`AclSource`]: whether the caller's ACL was given for one node, or also for those above it.
-//! * The modes of the path's last nodes, from the end. The other nodes get the default.
-//! * [`Role`]: whether that ACL is for the path itself (`Node`), or for a child of it (`Parent`).
+//! * A list of create modes: first the node's, then its parent's. `&[]` makes all nodes persistent.
+//! * [`Role`]: `Target` if the ACL was given for the node itself, `Ancestor` if for its child.
 
 mod call;
 mod missing;
@@ -35,9 +35,10 @@ const MAX_ATTEMPTS: usize = 16;
 ///
 /// Missing nodes are created as persistent ones, which stay until they are deleted. The client
 /// starts at the end of the path and goes up only as far as necessary. So it needs no permissions
-/// on existing nodes or on those above them. The node gets `acl` or else the client's
-/// [`default_acl`](crate::client::Builder::default_acl), and those above it an ACL as with
-/// [`Call::parents`](crate::client::Call::parents).
+/// on existing nodes or on those above them.
+///
+/// The node gets `acl`, or else the client's [`default_acl`](crate::client::Builder::default_acl).
+/// For the ACL of its ancestors, see [`Call::parents`](crate::client::Call::parents).
 ///
 /// Dropping the future may leave a part of the path created.
 ///
@@ -48,10 +49,10 @@ const MAX_ATTEMPTS: usize = 16;
 pub async fn ensure_path(client: &Client, path: &str, acl: Option<&[Acl]>) -> Result<(), Error> {
     let client = client.for_recipe();
     let acl_source = AclSource::OneNode(acl);
-    client.with_request_timeout(create_missing(&client, path, acl_source, &[], Role::Node)).await
+    client.with_request_timeout(create_missing(&client, path, acl_source, &[], Role::Target)).await
 }
 
-/// Creates the `parent` of a node that the program creates with `Call::parents` and `child_acl`.
+/// Creates `parent` and its ancestors for `Call::parents`.
 ///
 /// The missing nodes are persistent. They get `parents_acl` if it is given, else the client's
 /// default ACL, else an ACL based on `child_acl`.
@@ -62,7 +63,7 @@ pub(in crate::recipes) async fn ensure_parent_for_call(
     parents_acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
     let acl_source = parents_acl.map_or(AclSource::OneNode(child_acl), AclSource::AllNodes);
-    create_missing(client, parent, acl_source, &[], Role::Parent).await
+    create_missing(client, parent, acl_source, &[], Role::Ancestor).await
 }
 
 /// Creates a recipe's own node as a container, if it is missing. The server deletes it after its
@@ -82,7 +83,7 @@ pub(in crate::recipes) async fn ensure_nested_container(
     path: &str,
     acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
-    create_missing(client, path, AclSource::Recipe(acl), &[CreateMode::Container; 2], Role::Node).await
+    create_missing(client, path, AclSource::Recipe(acl), &[CreateMode::Container; 2], Role::Target).await
 }
 
 /// Creates the missing nodes above a recipe's own `node`. Programs may store data in them, so by
@@ -109,19 +110,19 @@ pub(in crate::recipes) async fn ensure_path_as(
     acl: Option<&[Acl]>,
     mode: CreateMode,
 ) -> Result<(), Error> {
-    create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Node).await
+    create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Target).await
 }
 
 /// Creates `parent` in the given mode, and all missing nodes above it, for a child that has
-/// `child_acl`. They normally get that ACL, extended if it would keep this client from creating the
-/// child.
+/// `child_acl`. The new nodes normally get that ACL too, with more permissions if this client needs
+/// them to create the child.
 pub(in crate::recipes) async fn ensure_parent(
     client: &Client,
     parent: &str,
     child_acl: Option<&[Acl]>,
     mode: CreateMode,
 ) -> Result<(), Error> {
-    create_missing(client, parent, AclSource::Recipe(child_acl), &[mode], Role::Parent).await
+    create_missing(client, parent, AclSource::Recipe(child_acl), &[mode], Role::Ancestor).await
 }
 
 /// Sends a request that creates nodes, and sends it again after `create_parents` has created the

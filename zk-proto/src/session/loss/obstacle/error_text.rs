@@ -2,10 +2,10 @@
 //!
 //! Event loops pass in their transport errors as text. The phrases here are those of the standard
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
-//! are listed here too, with the closing parenthesis that ends the number.
+//! are listed too. They match the end of a message such as `... (os error 10061)`.
 //!
-//! Each message yields an `Obstacle`, such as `Refused`. That is *proven* unless the failure could
-//! also have another cause.
+//! The result is an `Obstacle`, the kind of failure. It is *proven* unless the failure could also
+//! have another cause.
 
 use super::{Classified, ErrorSource, Obstacle, closed_by_peer, proven};
 use crate::Stage;
@@ -15,7 +15,7 @@ const NO_ROUTE: &[&str] =
     &["unreachable", "no route", "timed out", "is down", "os error 10051)", "os error 10060)", "os error 10065)"];
 const CLOSED: &[&str] =
     &["closed", "reset", "broken pipe", "end of file", "end of stream", "not connected", "os error 10054)"];
-const NO_NAME: &[&str] =
+const LOOKUP_FAILED: &[&str] =
     &["name does not resolve", "name has no address", "failed to lookup", "os error 11001)", "os error 11002)"];
 /// No file descriptor, port, memory or thread is left, or a firewall or sandbox forbids the socket.
 const LOCAL: &[&str] = &[
@@ -44,6 +44,8 @@ const LOCAL: &[&str] = &[
 pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     let text = text.to_ascii_lowercase();
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    // Counts as proven because it names no cause: the user just sees the error's text.
+    let unclassified = proven(Obstacle::Error(ErrorSource::Other));
     if text.starts_with("tls: ") {
         if has(&["has closed the connection"]) {
             return closed_by_peer(stage);
@@ -59,14 +61,14 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     if has(LOCAL) && !has(REFUSED) {
         return Classified { obstacle: Obstacle::Error(ErrorSource::LocalMachine), is_proven: !may_be_about_proxy };
     }
-    if has(NO_NAME) {
-        // After a failed lookup, the driver dials the addresses from an earlier one. A later
-        // `stage` means that those have failed too, so the lookup is not the only obstacle.
+    if has(LOOKUP_FAILED) {
+        // After a failed lookup, the driver dials the last known addresses. A `stage` past `Lookup`
+        // means that this dial has failed too, so the lookup is not the only obstacle.
         let is_proven = matches!(stage, None | Some(Stage::Lookup));
         return Classified { obstacle: Obstacle::Error(ErrorSource::Lookup), is_proven };
     }
     if may_be_about_proxy {
-        return proven(Obstacle::Error(ErrorSource::Other));
+        return unclassified;
     }
     if has(REFUSED) {
         return proven(Obstacle::Refused);
@@ -77,6 +79,5 @@ pub(super) fn classify(text: &str, stage: Option<Stage>) -> Classified {
     if has(CLOSED) {
         return closed_by_peer(stage);
     }
-    // The report quotes an unknown error as it is, which involves no guess.
-    proven(Obstacle::Error(ErrorSource::Other))
+    unclassified
 }

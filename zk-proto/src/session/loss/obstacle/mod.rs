@@ -35,7 +35,7 @@ pub(super) enum Obstacle {
     Refused,
     /// This stage timed out. It is the name lookup, or a stage after the TCP connect.
     Slow(Stage),
-    /// The error itself says what failed.
+    /// Any other error, by where it arose.
     Error(ErrorSource),
     /// The client closed the connection.
     Left,
@@ -88,7 +88,7 @@ pub(super) fn of_failed_dial(
     match reason {
         DisconnectReason::Silence => of_timeout(server, stage),
         // The transport has failed, and the event loop gave no error text.
-        DisconnectReason::Hangup => guessed(of_error_without_text(stage, took)),
+        DisconnectReason::Hangup => guessed(guess_from_stage(stage, took)),
         DisconnectReason::Transport(text) => error_text::classify(text, stage),
         // A server is read-only only while it has no leader.
         DisconnectReason::TurnedAway(TurnedAway::ReadOnly | TurnedAway::ProtocolVersion(KEEPER_HAS_NO_LEADER)) => {
@@ -109,8 +109,8 @@ pub(super) fn of_failed_dial(
     }
 }
 
-/// As [`of_failed_dial`], for a connection that had served the session. It is past the lookup, TCP
-/// and TLS, so it is classified like a failed handshake, where the duration does not matter.
+/// Classifies the loss of an established connection like a failed handshake, because lookup, TCP
+/// and TLS have succeeded in both cases. The duration is ignored in that stage.
 pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> Classified {
     of_failed_dial(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
@@ -125,8 +125,7 @@ fn of_timeout(server: &Server, stage: Option<Stage>) -> Classified {
     }
 }
 
-/// Only a guess: without a text, the client cannot tell whether the peer closed the connection.
-fn of_error_without_text(stage: Option<Stage>, took: Duration) -> Obstacle {
+fn guess_from_stage(stage: Option<Stage>, took: Duration) -> Obstacle {
     match stage {
         Some(Stage::Lookup) => Obstacle::Error(ErrorSource::Lookup),
         None | Some(Stage::Connect { .. }) if took < MAX_REFUSAL_TIME => Obstacle::Refused,
@@ -139,7 +138,7 @@ fn closed_by_peer(stage: Option<Stage>) -> Classified {
     match stage {
         // The peer may have closed for a reason other than TLS.
         Some(Stage::Tls) => guessed(Obstacle::Error(ErrorSource::Tls)),
-        // Not `Closed`, because the server did answer the connect request.
+        // `Closed` means "closed without an answer", but this server answered the connect request.
         Some(Stage::Sasl | Stage::Auth) => proven(Obstacle::Error(ErrorSource::Other)),
         None | Some(Stage::Lookup | Stage::Connect { .. } | Stage::Handshake) => proven(Obstacle::Closed),
     }
