@@ -205,19 +205,20 @@ fn other_tasks() {
 
 /// Scans the sources below `folder`, and adds `(type, function)` for each `pub async fn`. The type
 /// is empty for a free function, and is a variable such as `$queue` inside a macro.
-fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
+fn find_public_async_fns(folder: &Path, found: &mut BTreeSet<(String, String)>) {
     let first_word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            find_public(&path, found);
+            find_public_async_fns(&path, found);
             continue;
         }
         let mut owner = String::new();
         for line in fs::read_to_string(path).unwrap().lines() {
             if let Some(header) = line.trim_start().strip_prefix("impl") {
                 // Skip the generics of `impl<T> Name<T>`.
-                owner = first_word(header.split_once("> ").map_or(header.trim_start(), |(_, name)| name));
+                let after_generics = header.split_once("> ").map_or(header.trim_start(), |(_, rest)| rest);
+                owner = first_word(after_generics);
             } else if let Some((indent, name)) = line.split_once("pub async fn ") {
                 let is_free_function = indent.is_empty();
                 let type_name = if is_free_function { String::new() } else { owner.clone() };
@@ -232,7 +233,7 @@ fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
 fn no_public_future_is_left_out() {
     let mut public = BTreeSet::new();
     for folder in ["src/client", "src/recipes"] {
-        find_public(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut public);
+        find_public_async_fns(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut public);
     }
     // Guards against a scan that silently finds too little.
     assert!(public.len() > 150, "{public:?}");

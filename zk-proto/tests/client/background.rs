@@ -42,7 +42,7 @@ fn the_driver_polls_background_tasks() {
 fn background_tasks_do_not_keep_the_session_open() {
     let (mut server, client) = ScriptedServer::connected();
     client.spawn(|background| async move {
-        let _keeps_nothing_open = (background.clone(), Client::clone(&background));
+        let _cloned_handles = (background.clone(), Client::clone(&background));
         _ = background.delete("/mine").await;
         _ = background.delete("/mine-too").await;
         std::future::pending::<()>().await;
@@ -181,12 +181,12 @@ fn a_destructor_in_a_background_task_may_use_the_client() {
     let (mut server, client) = ScriptedServer::connected();
     // The first task runs, and so owns a `CallsOnDrop`. The second is dropped before its first
     // poll, when it owns only its client handle.
-    for has_begun in [true, false] {
+    for is_polled in [true, false] {
         client.spawn(|background| async move {
             let _calls_on_drop = CallsOnDrop(background);
             std::future::pending::<()>().await;
         });
-        if has_begun {
+        if is_polled {
             server.run_until_idle();
         }
     }
@@ -204,7 +204,8 @@ fn sleep_completes_at_the_drivers_deadline() {
     let (mut server, client) = ScriptedServer::connected();
     server.now = server.now + SECOND;
     let mut sleep = ManualTask::pending(client.sleep(SECOND));
-    // The driver has not seen the new time yet. The sleep starts when it does.
+    // The sleep must count from the driver's next run, not from the old time that the driver last
+    // saw.
     server.run_until_idle();
 
     server.advance(SECOND - Duration::from_nanos(1));
@@ -251,20 +252,21 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
     server.advance(SECOND / 2);
 
     assert_eq!(in_time.result(), Ok(Ok(())));
-    // `timeout` accepts any future, so it cannot know whether that has sent a request.
+    // `Perhaps`, because `timeout` cannot know whether an arbitrary future has sent a request.
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
 }
 
 #[test]
 fn a_timeout_returns_the_output_of_a_future_that_finishes_with_the_session() {
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
-    let mut is_over = false;
-    // Simulates another thread that ends the session right after the future's first poll.
+    let mut has_ended_session = false;
+    // The first poll ends the session and returns `Pending`, as if another thread had ended the
+    // session right after that poll. The second poll is ready.
     let future = poll_fn(|_| {
-        if is_over {
+        if has_ended_session {
             return Poll::Ready("output");
         }
-        is_over = true;
+        has_ended_session = true;
         server.expire();
         Poll::Pending
     });

@@ -71,16 +71,18 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let mut request = Box::pin(client.get_data("/a").into_future());
     let mut poll_with = |waker: &Waker| request.as_mut().poll(&mut Context::from_waker(waker)).is_pending();
 
-    // The client drops the owner of "/1" when the next poll replaces that waker. That cancels "/1".
+    // The second poll replaces the first waker. The client drops that waker, which cancels its
+    // unsent read of "/1".
     assert!(poll_with(&waker_owning_read(&client, "/1")));
     assert!(poll_with(&waker_owning_read(&client, "/2")));
     server.run_until_idle();
     assert_eq!(server.pending_paths(), ["/a", "/2"]);
 
-    // The reply to "/a" wakes and drops the owner of "/2". "/2" is already in flight.
+    // The reply to "/a" makes the client call and drop the second waker. Its read of "/2" is
+    // already in flight, and so stays pending on the server.
     server.answer(&data_reply("x"));
 
-    // The owner of "/3" is dropped together with the request "/b", so neither is sent.
+    // Dropping the read of "/b" also drops its waker, which owns the read of "/3". Neither is sent.
     let mut other = Box::pin(client.get_data("/b").into_future());
     let waker = waker_owning_read(&client, "/3");
     assert!(other.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
@@ -91,6 +93,7 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     assert_eq!(server.pending_paths(), ["/2"]);
 }
 
+/// A custom request that panics in `path` or halfway through `encode`.
 #[derive(Clone, Copy)]
 enum PanickingRequest {
     InPath,
@@ -154,9 +157,9 @@ fn a_request_that_panics_harms_no_other() {
 }
 
 #[test]
-fn a_request_that_panics_leaves_nothing_behind() {
+fn a_request_that_panics_leaks_no_memory() {
     let (_server, client) = ScriptedServer::connected();
-    let plain = |_| client.request(PanickingRequest::InEncode).send().detach();
+    let plain = |panicking: PanickingRequest| client.request(panicking).send().detach();
     let watched = |panicking| client.request_watched(panicking).send().detach();
     let attempts: [(&dyn Fn(PanickingRequest), _); 3] = [
         (&plain, PanickingRequest::InEncode),
@@ -164,12 +167,12 @@ fn a_request_that_panics_leaves_nothing_behind() {
         (&watched, PanickingRequest::InEncode),
     ];
 
-    for (index, (make, panicking)) in attempts.into_iter().enumerate() {
-        let panic = || assert!(catch_unwind(AssertUnwindSafe(|| make(panicking))).is_err());
+    for (index, (submit, panicking)) in attempts.into_iter().enumerate() {
+        let submit_and_catch = || assert!(catch_unwind(AssertUnwindSafe(|| submit(panicking))).is_err());
         // Warm up the client's buffers, so that only leaks are measured.
-        panic();
-        let kept = measure(|| (0..1000).for_each(|_| panic())).bytes_current;
-        assert!(kept <= 0, "attempt {index}: {kept} bytes are kept");
+        submit_and_catch();
+        let leaked = measure(|| (0..1000).for_each(|_| submit_and_catch())).bytes_current;
+        assert!(leaked <= 0, "attempt {index} leaked {leaked} bytes");
     }
 }
 
@@ -209,7 +212,7 @@ const ROUNDS: usize = 500;
 
 /// Reads nodes and sets watches, and drops some of each early. The moduli only vary the mix of
 /// calls from round to round.
-fn caller(client: &Client) {
+fn make_mixed_calls(client: &Client) {
     for round in 0..ROUNDS {
         let many: Vec<_> = (0..round % 5).map(|_| client.get_data("/many").send()).collect();
         drop(client.get_data("/dropped").watch().send());
@@ -222,8 +225,8 @@ fn caller(client: &Client) {
             drop(block_on(client.add_watch("/tree", AddWatchMode::Persistent)).unwrap());
         }
         for request in many {
-            // `send` fails if the send queue is full. The calls that were awaited directly wait for
-            // room instead.
+            // Ignore the result, because `send` fails if the send queue is full. The unwrapped
+            // calls above do not use `send`, and so wait for room.
             _ = block_on(request);
         }
     }
@@ -238,7 +241,8 @@ fn many_threads_share_a_client() {
     config.limits.backlog_requests = 8;
     config.limits.in_flight_requests = 4;
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
-    let threads: Vec<_> = vec![client; THREADS].into_iter().map(|one| thread::spawn(move || caller(&one))).collect();
+    let threads: Vec<_> =
+        vec![client; THREADS].into_iter().map(|client| thread::spawn(move || make_mixed_calls(&client))).collect();
 
     // Answer everything until the last thread drops its client, which closes the session.
     let mut is_closed = false;

@@ -9,7 +9,7 @@ type Sizes = BTreeMap<String, u32>;
 
 #[track_caller]
 fn assert_refused<T>(result: Result<T, CodecError>, expected: &str) {
-    let message = result.err().expect("it is refused").to_string();
+    let message = result.err().expect("the codec should return an error").to_string();
     assert!(message.contains(expected), "{message}");
 }
 

@@ -30,8 +30,8 @@ fn assert_acls<const N: usize>(env: &TestEnv, expected: [(&str, Vec<Acl>); N]) {
     assert_eq!(env.acls_by_path(), BTreeMap::from(expected.map(|(path, acl)| (path.to_string(), acl))));
 }
 
-/// Lets each recipe create nodes below a node of its name. Returns the handles that keep those
-/// nodes alive.
+/// Runs each recipe on a path named after it, such as `/lock/a`. Returns the handles that keep the
+/// created nodes alive.
 async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn std::error::Error>> {
     // Locks, leases, elections and barriers.
     let clock = || SystemTime::UNIX_EPOCH;
@@ -60,8 +60,8 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     _ = IdQueue::new(client, "/id_queue/a")?.put("id", b"").await?;
     let work = WorkQueue::new(client, "/work_queue/a")?.divert_after(1);
     _ = work.put_all(&[b"1", b"2", b"3"]).await?;
-    // Each of these creates a node: `nack` moves the first entry to the dead letters, the second
-    // entry is queued again, and the third stays claimed.
+    // Each of the next three lines creates a node: a dead letter (`divert_after(1)` allows only one
+    // delivery), a requeued entry, and the claim of an unfinished delivery.
     work.take().await?.nack().await?;
     _ = work.take().await?.requeue_at_tail().await?;
     let delivery = work.take().await?;
@@ -215,14 +215,14 @@ fn default_acl_by_path_gets_the_path_with_its_chroot() {
 }
 
 #[test]
-fn an_open_node_does_not_open_its_parents() {
+fn parents_do_not_inherit_an_open_acl_from_the_created_node() {
     run_with(with_default_acl, async |env| {
         let client = &env.client;
         let open = Acl::open();
-        let theirs = marked_acl(1);
+        let parents_acl = marked_acl(1);
         client.create("/a/b", b"").acl(&open).parents().await.unwrap();
         ensure_path(client, "/c/d", Some(&open)).await.unwrap();
-        client.create("/e/f", b"").parents().parents_acl(&theirs).await.unwrap();
+        client.create("/e/f", b"").parents().parents_acl(&parents_acl).await.unwrap();
 
         assert_acls(
             &env,
@@ -231,7 +231,7 @@ fn an_open_node_does_not_open_its_parents() {
                 ("/a/b", open.clone()),
                 ("/c", marked_acl(0)),
                 ("/c/d", open),
-                ("/e", theirs),
+                ("/e", parents_acl),
                 ("/e/f", marked_acl(0)),
             ],
         );
@@ -297,7 +297,7 @@ fn batch_sizes_include_the_default_acl() {
             // so they need three multis.
             assert_eq!(env.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
 
-            // A release must split its writes too, or it would exceed the request limit of 1 MB.
+            // `publish` must split its writes too, or it would exceed the request limit of 1 MB.
             let settings: Settings = (0..NODES).map(|key| (key.to_string(), "1".into())).collect();
             let releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap();
             assert!(releases.publish(&settings).await.unwrap().applied().is_some());
@@ -305,12 +305,16 @@ fn batch_sizes_include_the_default_acl() {
     );
 }
 
+struct ContainerCleanup {
+    /// The top-level nodes that had children while the recipes ran.
+    top_level: Vec<String>,
+    /// All nodes that are left after the cleanup.
+    remaining: Vec<String>,
+}
+
 /// Runs every recipe, deletes all nodes that never had children, and lets the server remove empty
-/// containers. Returns `(top_level, remaining)`:
-///
-/// * the top-level nodes that had children while the recipes ran;
-/// * all nodes that are left at the end.
-fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<String>) {
+/// containers.
+fn run_recipes_and_clean_up(configure: fn(Builder) -> Builder) -> ContainerCleanup {
     run_with(configure, async |env| {
         let running = run_every_recipe(&env.client).await.unwrap();
         let is_parent = |path: &String| path != "/zookeeper" && !env.children(path).is_empty();
@@ -327,7 +331,7 @@ fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<Str
             }
         }
         env.sleep_ms(CONTAINER_CLEANUP_MS).await;
-        (top_level, env.acls_by_path().into_keys().collect())
+        ContainerCleanup { top_level, remaining: env.acls_by_path().into_keys().collect() }
     })
 }
 
@@ -335,7 +339,7 @@ fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<Str
 /// nodes are containers, so this test and the next observe which ones get deleted.
 #[test]
 fn a_recipes_own_node_is_a_container_but_its_ancestors_are_persistent() {
-    let (top_level, remaining) = nodes_around_container_cleanup(|builder| builder);
+    let ContainerCleanup { top_level, remaining } = run_recipes_and_clean_up(|builder| builder);
 
     // The bound only ensures that the loop is not vacuous.
     assert!(top_level.len() > 20, "{top_level:?}");
@@ -352,18 +356,21 @@ fn a_recipes_own_node_is_a_container_but_its_ancestors_are_persistent() {
 
 #[test]
 fn an_option_makes_the_ancestors_containers_too() {
-    let (mut top_level, remaining) = nodes_around_container_cleanup(Builder::container_ancestors);
+    let ContainerCleanup { mut top_level, remaining } = run_recipes_and_clean_up(Builder::container_ancestors);
 
     top_level.retain(|top| remaining.contains(top));
     top_level.sort();
     // Seven top-level nodes survive. `/ensure_path` is persistent, because the option applies only
     // to the ancestors of a recipe's nodes. The other six are containers that never become empty,
     // because they have a descendant that is not a container:
-    // * Delay and id queues have no UUID in their entry names. Their node must stay, or sequence
-    //   numbers would restart and names would repeat.
+    // * `/delay_queue/a` and `/id_queue/a` are persistent. Their entry names have no UUID, so names
+    //   would repeat if a recreated parent restarted the sequence numbers.
     // * `/kept/ttl` has a TTL, which has not run out.
-    // * A release is a persistent node. So is an inner node of a map, which may become an entry.
-    // * `/semaphore/b` stores the maximum, in kazoo's layout.
+    // * `/map/a/b`, the parent of the entry `b/c`, is persistent because it may become an entry
+    //   too.
+    // * Each published configuration below `/releases/a` is a persistent node.
+    // * `/semaphore/b` is persistent, because kazoo's layout stores the maximum number of leases in
+    //   it.
     assert_eq!(top_level, ["/delay_queue", "/ensure_path", "/id_queue", "/kept", "/map", "/releases", "/semaphore"]);
 }
 

@@ -18,7 +18,7 @@ fn a_tree_that_is_created_right_after_the_deletion_stays() {
 
         let (deleted, ()) = zip(delete_recursive(&env.client, "/job"), next_job).await;
 
-        // It has deleted two nodes: `/job/old` and the old `/job`.
+        // `delete_recursive` counts two nodes: `/job/old` and the old `/job`.
         assert_eq!(deleted, Ok(2));
         assert_eq!(env.children("/job"), ["new"]);
     });

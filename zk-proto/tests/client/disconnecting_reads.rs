@@ -5,9 +5,12 @@
 //! `env.client` is under test, and `env.other_client` is free of faults. `env.faults()` has one
 //! entry for each disconnect, so a bound on its length shows that the cache backs off.
 //!
-//! A few disconnects may be a rolling restart, so a read fails with `LostRepeatedly` only after at
-//! least six. A tree cache then reads only the node's `Stat`, until that shows a smaller size or a
-//! back-off has passed. Each back-off doubles the one before, and jitter shortens it by up to half.
+//! The client resends a lost read, because the cause may be a rolling restart. Only after at least
+//! six disconnects does the read fail, with `LostRepeatedly`.
+//!
+//! A tree cache then reads only the node's `Stat`. It retries the full read when the node has
+//! shrunk, or after a back-off. Each back-off doubles the one before, and jitter shortens it by up
+//! to half.
 
 use crate::prelude::*;
 
@@ -15,7 +18,8 @@ const BAD_NODE: &str = "/t/50";
 const DATA_READS: &[OpCode] = &[OpCode::GetData];
 const CHILD_READS: &[OpCode] = &[OpCode::GetChildren, OpCode::GetChildren2];
 
-/// Creates 102 nodes. Any of `ops` on [`BAD_NODE`] then causes a disconnect.
+/// Creates 102 nodes: `/t`, its 100 children, and a child of [`BAD_NODE`]. Any of `ops` on
+/// `BAD_NODE` then causes a disconnect.
 async fn prepare(env: &TestEnv, ops: &'static [OpCode]) {
     let children = (0..100).map(|number| Op::create(format!("/t/{number}"), b"large"));
     env.other_client.multi().create("/t", b"").ops(children).create("/t/50/below", b"").await.unwrap();
@@ -40,16 +44,15 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                 assert_eq!((view.len(), view.errors().len()), (readable, 1));
                 assert!(matches!(view.errors()[BAD_NODE], Error::LostRepeatedly { .. }));
 
-                // These changes must not trigger retries. The node does not shrink, because `other`
-                // is as long as `large`.
+                // These writes must not trigger retries, because the size stays at five bytes.
                 for _ in 0..30 {
                     env.other_client.set_data(BAD_NODE, b"other").await.unwrap();
                     env.sleep_ms(10_000).await;
                 }
-                // The back-off starts at 30 s, so at most five attempts fit into 300 s. Each is a
-                // new request, which the session resends until it has caused six or seven
-                // disconnects. That makes up to 35, and the rest is slack.
-                assert!(env.faults().len() <= 40, "{} connections in 300 s", env.faults().len());
+                // The back-offs last at least 15, 30, 60, 120 and 240 s, so at most five attempts
+                // fit into 300 s. Each causes six or seven disconnects: 5 × 7 = 35, and the rest is
+                // slack.
+                assert!(env.faults().len() <= 40, "{} disconnects in 300 s", env.faults().len());
 
                 env.clear_fault_filter();
                 // Longer than the fifth back-off, which is at most 480 s.
@@ -92,7 +95,7 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         // The first error takes six disconnects. A node cache keeps its count of lost reads between
         // retries, so each retry causes only one more. The back-off grows from 1 s to 64 s, so at
         // most 14 retries fit into 300 s.
-        assert!(env.faults().len() <= 20, "{} connections in 300 s", env.faults().len());
+        assert!(env.faults().len() <= 6 + 14, "{} disconnects in 300 s", env.faults().len());
 
         env.clear_fault_filter();
         // Just over the longest back-off.

@@ -43,7 +43,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     hosts.sort();
     let mut expected = [&*current_host, other_hosts[0]];
     expected.sort();
-    assert_eq!(hosts, expected, "the third has left");
+    assert_eq!(hosts, expected, "the removed server should no longer be listed");
     assert_eq!(client.server().unwrap().host, current_host);
 
     // Dropping the last handle closes the session.
@@ -87,7 +87,7 @@ fn set_servers_stops_following_the_ensemble() {
 }
 
 #[test]
-fn a_configuration_that_may_not_be_read_is_an_error() {
+fn following_fails_without_permission_to_read_the_configuration() {
     let (mut server, client) = ScriptedServer::connected();
     let mut followed = server.start(client.follow_ensemble());
 

@@ -69,8 +69,9 @@ fn an_event_keeps_no_read_buffer_alive() {
     });
 }
 
-/// A busy client has a read buffer of 256 KiB, and data of 64 KiB or more may share it: hence the
-/// factor of four. The tested sizes lie on both sides of these two values.
+/// Data of 64 KiB or more may be returned as a slice of the read buffer, which has 256 KiB in a
+/// busy client. So the worst ratio is 256 / 64 = 4. The tested sizes lie on both sides of these two
+/// values.
 #[test]
 fn data_keeps_at_most_four_times_its_size_alive() {
     for data_bytes in [60_000, 70_000, 200_000, 260_000, 900_000] {
@@ -104,9 +105,9 @@ fn caches_keep_only_the_data_alive() {
     }
 }
 
-/// Answers the oldest request with `data_bytes` of data, and calls `then`. Returns how many copies
-/// of the data were made meanwhile, judging by the bytes allocated.
-fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -> usize {
+/// Answers the oldest request with `data_bytes` of data, and calls `consume`. Returns how many
+/// copies of the data were made meanwhile, judging by the bytes allocated.
+fn count_copies(server: &mut ScriptedServer, data_bytes: usize, consume: impl FnOnce()) -> usize {
     let request = server.requests.pop_front().unwrap();
     assert_eq!(request.op, OpCode::GetData);
     let reply = GetDataResponse { data: Some(vec![1; data_bytes].into()), ..data_reply("") };
@@ -114,19 +115,19 @@ fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -
     let used = measure(|| {
         server.deliver();
         server.run_until_idle();
-        then();
+        consume();
     });
     usize::try_from(used.bytes_total).unwrap() / data_bytes
 }
 
 #[test]
-fn large_data_is_not_copied() {
+fn a_read_copies_only_data_below_64_kib() {
     // Data below 64 KiB is copied out of the read buffer. Larger data shares it.
     for (data_bytes, expected) in [(60_000, 1), (70_000, 0)] {
         let (mut server, client) = ScriptedServer::connected();
         let mut read = server.start(client.get_data("/a"));
 
-        let copies = copies(&mut server, data_bytes, || assert_eq!(read.result().unwrap().0.len(), data_bytes));
+        let copies = count_copies(&mut server, data_bytes, || assert_eq!(read.result().unwrap().0.len(), data_bytes));
 
         assert_eq!(copies, expected, "{data_bytes} bytes");
     }
@@ -141,7 +142,8 @@ fn a_cache_copies_data_once() {
         let cache = NodeCache::new(&client, "/a").unwrap();
         server.run_until_idle();
 
-        let copies = copies(&mut server, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
+        let copies =
+            count_copies(&mut server, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
 
         assert_eq!(copies, 1, "{data_bytes} bytes");
     }
@@ -217,7 +219,7 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
         let number = AtomicNumber::new(&env.client, "/number").unwrap();
         // Both waits just give the client ample time to send whatever it has queued.
         env.wait_for_retries().await;
-        // The holder sends a `sync` regularly.
+        // Ignore the periodic `sync` that the client sends while it holds `guard`.
         let requests = || env.requests().iter().filter(|request| request.op != OpCode::Sync).count();
         let requests_before = requests();
 

@@ -14,6 +14,9 @@ use crate::prelude::*;
 
 type Work<'a> = Pin<Box<dyn Future<Output = u32> + 'a>>;
 
+/// The arbitrary output of work that completes.
+const OUTPUT: u32 = 7;
+
 /// The guards that have `run`.
 enum Guard {
     Lock(LockGuard),
@@ -84,10 +87,10 @@ fn work_and_node_survive_a_short_outage() {
         let nodes = env.ephemerals();
         let work = async {
             env.while_disconnected(env.sleep_ms(1_000)).await;
-            7
+            OUTPUT
         };
 
-        assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
+        assert_eq!(guard.run(Box::pin(work)).await, Ok(OUTPUT));
         // Starts a second `run` and cancels it. That must not give up the node either.
         assert_eq!(poll_once(guard.run(Box::pin(pending()))).await, None);
         env.wait_for_retries().await;
@@ -147,11 +150,12 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
-/// `run` must drop the work before it reports the loss.
+/// `run` must drop the work before it marks the loss as reported to the application.
 ///
-/// If the session survives an outage, so does the lost guard's node. Once the guard has reported
-/// its loss, the client's next acquire deletes that node. Another client can then take the lock,
-/// which is unsafe while the work still exists.
+/// A lost guard's node still exists if the session has survived the outage. Once the guard is
+/// marked as having reported its loss, the client assumes that the work has stopped. Its next
+/// acquire of that lock then deletes the node, and another client can take the lock. That is unsafe
+/// while the work still exists.
 ///
 /// This test starts an acquire in the work's destructor. That acquire must leave the node alone.
 #[test]
@@ -192,12 +196,13 @@ fn work_that_retries_a_transaction_stops_when_the_client_closes() {
     with_each_guard(async |env, guard| {
         let work = async {
             // `close` takes effect without being awaited. Each failed write must yield, so that
-            // `run` sees the loss before the loop ends.
+            // `run` can stop the work. Otherwise the loop would finish, and `run` would return
+            // `Ok`.
             drop(env.client.close());
             for _ in 0..100 {
                 assert!(guard.write().await.is_err());
             }
-            7
+            OUTPUT
         };
 
         assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::SessionOver));
@@ -226,10 +231,10 @@ fn work_that_completes_after_the_loss_returns_its_output() {
         let work = async {
             // This ends the client, and so the guard is lost within the work's last poll.
             env.drop_driver();
-            7
+            OUTPUT
         };
 
-        assert_eq!(guard.run(Box::pin(work)).await, Ok(7));
+        assert_eq!(guard.run(Box::pin(work)).await, Ok(OUTPUT));
     });
 }
 

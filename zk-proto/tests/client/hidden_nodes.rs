@@ -7,7 +7,7 @@ use std::pin::pin;
 
 use crate::prelude::*;
 
-/// The default milliseconds between two checks of a client: a sixth of the 10 s session timeout.
+/// The default interval of a client's periodic checks: a sixth of the 10 s session timeout.
 pub(crate) const CHECK_INTERVAL_MS: u64 = 1_667;
 
 /// The documented time in which a recipe notices a withheld change, if its client watches up to
@@ -26,7 +26,8 @@ fn owner() -> AuthInfo {
     AuthInfo::digest("owner", "secret")
 }
 
-/// Runs a script in which `env.other_client` may use hidden nodes.
+/// Runs a script with `env.client` built from `builder`. `env.other_client` authenticates as the
+/// owner, so it keeps access to hidden nodes.
 pub(crate) fn run_on(version: Version, builder: Builder, script: impl AsyncFn(&TestEnv)) {
     let script = async |env: TestEnv| {
         env.connect().await;
@@ -79,10 +80,13 @@ impl TestEnv {
         change: impl AsyncFnOnce(&Client),
     ) -> T {
         let mut waiter = pin!(waiter);
-        assert!(self.timeout_ms(DELIVERY_MS, &mut waiter).await.is_none(), "it has to wait");
+        assert!(self.timeout_ms(DELIVERY_MS, &mut waiter).await.is_none(), "the waiter completed before the change");
         self.change_without_events(change).await;
-        assert!(self.timeout_ms(DELIVERY_MS, &mut waiter).await.is_none(), "the event was withheld");
-        self.timeout_ms(MAX_DETECTION_MS, waiter).await.expect("it notices the change")
+        assert!(
+            self.timeout_ms(DELIVERY_MS, &mut waiter).await.is_none(),
+            "the waiter completed at once, but should have got no event"
+        );
+        self.timeout_ms(MAX_DETECTION_MS, waiter).await.expect("a periodic check should detect the change")
     }
 
     /// Returns the output of `future`, or `None` if it takes longer than `millis`.

@@ -3,12 +3,14 @@
 //! A lock stays valid only while the holder's heartbeats get replies, and a server answers in
 //! order. So the *window* limits the requests in flight, and the rest wait in the send queue.
 //!
-//! The window is a minimum, by default 32 reads or 512 writes, plus the requests that the server
-//! has answered in the last sixteenth of the session timeout. At 100 replies a second and a timeout
-//! of 10 s, it is 32 + 62 reads.
+//! The window is the sum of two parts:
 //!
-//! Two limits enforce the window. One is weighted: a read takes as much room as 16 writes. The
-//! other simply counts requests.
+//! * A minimum, by default 32 reads or 512 writes.
+//! * The requests that the server has answered in the last sixteenth of the session timeout. With a
+//!   timeout of 10 s, that is 0.625 s: 62 requests at 100 replies a second.
+//!
+//! The client computes this sum both by *weight*, where a read equals 16 writes, and by *count*,
+//! where all requests are equal. It sends a request only if both limits have room.
 //!
 //! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
 //! `BulkWrites`, and closing with a backlog.
@@ -57,10 +59,11 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
     }
 }
 
-/// The reads widen the window to 32 + 125 reads. By the weighted limit alone, all 2,400 writes
-/// would fit. A heartbeat would wait behind them for 12 s, and the lock would be lost.
+/// At 200 replies a second, the reads widen the window by 200 × 0.625 = 125. The limit by weight
+/// then admits (32 + 125) × 16 = 2,512 writes. If all 2,400 were sent, a heartbeat would wait
+/// behind them for 12 s, and the lock would be lost.
 ///
-/// But the other limit allows only 512 + 125 requests, which the server answers in about 3 s.
+/// The limit by count prevents that. It admits only 512 + 125 requests, which take about 3 s.
 #[test]
 fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
     run_with_short_session(async |env| {
@@ -114,7 +117,7 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
 /// A server may have to buffer the replies to all reads in flight. So only the latest 8 MiB of
 /// requests and replies widen the window.
 #[test]
-fn a_server_holds_about_8_mib_of_large_replies() {
+fn large_reads_in_flight_are_limited_to_about_8_mib_of_replies() {
     run(async |env| {
         env.other_client.create("/n", vec![0; 100_000]).await.unwrap();
         env.limit_replies_per_second(1_000);
@@ -125,15 +128,17 @@ fn a_server_holds_about_8_mib_of_large_replies() {
             peak = peak.max(env.client.metrics().in_flight);
         }
 
-        // 8 MiB hold about 84 replies of 100 kB. The window forgets old replies a quarter at a
-        // time, so it counts 63 to 84. Its minimum is only about 5 reads of this size. That makes
-        // 68 to 89, and the bounds leave some slack.
+        // The window consists of:
+        // * The recent replies. 8 MiB hold about 84, and the client forgets the oldest quarter in
+        //   one step, so it counts 63 to 84.
+        // * The minimum, which shrinks for large replies: 32 × 16 KiB / 100 kB, or about 5.
+        // That makes 68 to 89, and the bounds leave some slack.
         assert!((64..=96).contains(&peak), "{peak} in flight");
     });
 }
 
 #[test]
-fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
+fn loading_caches_and_a_walk_delay_a_call_by_about_one_window() {
     run_with_short_session(async |env| {
         create_tree(&env, 500).await;
         env.limit_replies_per_second(100);
@@ -209,8 +214,10 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
     for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
         run(async |env| {
             env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
-            // Spread the large nodes over the whole request: 500 / 34 gives every 14th place.
-            let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
+            // Spread the up to 34 large nodes evenly over the 500 reads of the request.
+            const STRIDE: i32 = 500 / 34;
+            let is_large = |index: i32| index % STRIDE == 0 && index / STRIDE < large_nodes;
+            let paths = (0..500).map(|index| if is_large(index) { "/huge" } else { "/" });
             // The result must not depend on chance, as it would if the client measured only a
             // sample of the nodes. So it must be the same for several reads.
             for _ in 0..5 {
@@ -244,8 +251,8 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
 
 #[test]
 fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
-    // A heartbeat can wait behind `16 * min_window` writes: 512 take 6.4 s at 80 a second, and 64
-    // take 3.2 s at 20 a second. Both are within the session timeout, unlike the burst of 100 s.
+    // The burst takes 100 s, but a heartbeat waits only behind about `16 * min_window` writes. That
+    // is within the session timeout in both cases: 512 / 80 = 6.4 s, and 64 / 20 = 3.2 s.
     for (rate, min_window) in [(80, 32), (20, 4)] {
         let mut limits = zk_proto::Limits::default();
         limits.min_in_flight_requests = min_window;
@@ -265,7 +272,7 @@ fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
     }
 }
 
-/// The example of the guide: 300 writes a second with a timeout of 2 s, for a server that does 250.
+/// The client submits 300 writes a second, each with a timeout of 2 s. The server handles only 250.
 #[test]
 fn low_limits_shed_the_load_that_a_server_cannot_take() {
     let mut low = zk_proto::Limits::default();
@@ -296,9 +303,11 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     }
 }
 
-/// Servers keep recent transactions in memory, so `BulkWrites` lowers their average size with
-/// *padding*: transactions of a single `check`. A `check` needs read permission, and a refused one
-/// would appear as a failure in the audit log. So the padding must use a node that all may read.
+/// Servers keep a fixed number of recent transactions in memory. To lower their average size,
+/// `BulkWrites` follows large transactions with *padding*: tiny transactions of a single `check`.
+///
+/// A `check` needs read permission, and a refused one would appear as a failure in the server's
+/// audit log. So the padding must check a node that every user may read.
 #[test]
 fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
     run(async |env| {
@@ -397,16 +406,16 @@ fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
 }
 
 #[test]
-fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
+fn close_fails_queued_reads_early_only_if_they_delay_a_write() {
     #[derive(Clone, Copy, Debug)]
     struct Case {
         reads_before_write: usize,
         reads_after_write: usize,
         are_all_answered: bool,
     }
-    // The explicit and the default close timeout are both 2 s, enough for 2,000 replies. Writes
-    // matter more than reads, so after 1 s the client fails the reads still queued ahead of a
-    // write. By then, 900 reads have been answered, but 5,000 have not.
+    // The close timeout is 2 s, whether set or by default, which is enough for 2,000 replies.
+    // Halfway through, the client fails any reads that are still queued ahead of a write, so that
+    // the write can finish. 900 reads are answered before that point, but 5,000 are not.
     let cases = [
         Case { reads_before_write: 0, reads_after_write: 1_900, are_all_answered: true },
         Case { reads_before_write: 900, reads_after_write: 900, are_all_answered: true },

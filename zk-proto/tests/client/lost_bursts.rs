@@ -1,10 +1,12 @@
 //! Which writes of a burst fail when the connection is lost, and how `close` counts them.
 //!
-//! A disconnect leaves the outcome of all writes in flight unknown. The *window* limits their
-//! number. For example, an idle client that starts 800 `Queue::put` calls sends only 64 at first.
-//! If the server goes silent, the other 736 succeed on the next connection. The window grows as
-//! replies arrive, and returns to its minimum when the client is idle. That is 64 for writes that a
-//! recipe does not retry, and 512 for all others.
+//! A disconnect leaves the outcome of all writes in flight unknown. The *window* limits how many
+//! are in flight. It grows as replies arrive, and returns to its minimum when the client is idle.
+//! The minimum is 64 for writes that a recipe does not retry, such as a default `Queue::put`, and
+//! 512 for all other writes.
+//!
+//! For example, an idle client that starts 800 puts sends only 64 at first. If the server goes
+//! silent, the other 736 succeed on the next connection.
 //!
 //! A *plain* write is one that the application builds itself, such as a `client.create` of `/a/b`.
 //! It may depend on an earlier write, such as the create of `/a`. So when any write is lost, the
@@ -77,7 +79,7 @@ fn a_silent_server_fails_only_the_64_puts_in_flight() {
     });
 }
 
-/// `exact` and `put_again` queues retry a lost put, so they do not need the small window of 64.
+/// The queue options `exact` and `put_again` both retry a lost put, so the window of 512 applies.
 #[test]
 fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     for with_retries in [Queue::exact, Queue::put_again] {
@@ -96,20 +98,27 @@ fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     }
 }
 
-/// Creates a node by a recipe that reads it first. Returns whether that has succeeded.
-async fn create_after_read(client: Client, path: String, is_transaction: bool) -> bool {
-    if !is_transaction {
+/// The recipes that read a node before they write it.
+#[derive(Clone, Copy, PartialEq)]
+enum Recipe {
+    Update,
+    Transact,
+}
+
+/// Creates `path` with `recipe`. Returns whether the recipe reports the write as applied.
+async fn create_after_read(client: Client, path: String, recipe: Recipe) -> bool {
+    if recipe == Recipe::Update {
         return matches!(update(&client, &path, |_| Change::set("new")).await, Ok(Outcome::Applied(_)));
     }
     let create = async |nodes: &mut Transaction| nodes.write(&path, Bytes::from("new"));
     matches!(transact(&client, RetryPolicy::default(), create).await, Ok(Outcome::Applied(())))
 }
 
-/// Makes the server lose creates below `/t` in a way that the recipes cannot retry.
+/// Makes the server apply one create below `/t`, and then go silent.
 ///
-/// A recipe retries if `/t` is unchanged, which proves that no create was applied. To prevent that,
-/// this lets the first write through, which changes `/t`. A recipe then cannot tell whether its
-/// node was never created, or was created and deleted again.
+/// The applied create keeps the recipes from retrying the lost ones. If `/t` were unchanged, that
+/// would prove a retry safe. Once `/t` has changed, a recipe cannot tell whether its node was never
+/// created, or was created and deleted again.
 fn stop_answering_at_second_write(env: &TestEnv) {
     let mut faults = [None, Some(Fault::StopAnswering)].into_iter();
     env.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
@@ -118,13 +127,13 @@ fn stop_answering_at_second_write(env: &TestEnv) {
 #[test]
 fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     const CALLS: usize = 300;
-    for is_transaction in [false, true] {
+    for recipe in [Recipe::Update, Recipe::Transact] {
         run_with_short_session(async |env| {
             prepare_idle_queue(&env).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
             env.limit_replies_per_second(20);
             stop_answering_at_second_write(&env);
-            let create = |number| create_after_read(env.client.clone(), format!("/t/{number}"), is_transaction);
+            let create = |number| create_after_read(env.client.clone(), format!("/t/{number}"), recipe);
             let calls = Vec::from_iter((0..CALLS).map(|number| env.spawn(create(number))));
 
             let mut applied = 0;
@@ -153,11 +162,11 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
     #[derive(Clone, Copy, Debug)]
     enum Write {
         Create,
-        Fenced,
+        GuardTransaction,
         Bulk,
         Batched,
     }
-    for kind in [Write::Create, Write::Fenced, Write::Bulk, Write::Batched] {
+    for kind in [Write::Create, Write::GuardTransaction, Write::Bulk, Write::Batched] {
         run(async |env| {
             let guard = Lock::new(&env.client, "/lock").unwrap().acquire().await.unwrap();
             let queue = prepare_idle_queue(&env).await;
@@ -172,7 +181,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
                 let create = Op::create("/own", b"");
                 match kind {
                     Write::Create => client.create("/own", b"").await.err(),
-                    Write::Fenced => guard.transaction().op(create).await.err(),
+                    Write::GuardTransaction => guard.transaction().op(create).await.err(),
                     Write::Bulk => BulkWrites::new(&client, [create]).next().await.unwrap().result.err(),
                     Write::Batched => WriteBatcher::new(&client).write(create).await.err(),
                 }
@@ -192,7 +201,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
 }
 
 #[test]
-fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
+fn a_plain_write_lost_in_flight_fails_all_later_puts() {
     run_with_short_session(async |env| {
         let queue = prepare_idle_queue(&env).await;
         stop_answering_at_next_write(&env);
@@ -211,7 +220,7 @@ async fn spawn_puts_and_lose_replies(env: &TestEnv, puts: usize) -> Spawned<Resu
     // The puts start 1 ms apart, so at this rate their replies pile up undelivered.
     env.limit_replies_per_second(1);
     let mut tasks = Vec::new();
-    // Each put has its own `Queue`, so they have only the client in common.
+    // Separate `Queue` handles show that puts cooperate through their client, not through a handle.
     for _ in 0..puts {
         tasks.extend(spawn_puts(env, &Queue::new(&env.client, "/q").unwrap(), 1).await);
     }
@@ -225,12 +234,12 @@ fn puts_that_were_lost_together_share_one_child_list() {
     run(async |env| {
         prepare_idle_queue(&env).await;
 
-        for losses in 1..=2 {
+        for disconnects in 1..=2 {
             let done = count_done(spawn_puts_and_lose_replies(&env, 50).await).await;
 
             assert_eq!(done, 50);
-            assert_eq!(env.children("/q").len(), 50 * losses);
-            assert_eq!(env.sent_count(OpCode::GetChildren2), losses);
+            assert_eq!(env.children("/q").len(), 50 * disconnects);
+            assert_eq!(env.sent_count(OpCode::GetChildren2), disconnects);
         }
     });
 }
@@ -281,9 +290,9 @@ fn close_counts_the_writes_that_a_lost_connection_fails() {
     });
 }
 
-/// These queues normally retry a lost put, but not once `close` was called.
+/// With `exact` or `put_again`, a queue retries a lost put, but not once `close` was called.
 #[test]
-fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
+fn a_put_lost_during_close_is_counted_as_abandoned_and_not_retried() {
     for with_retries in [WorkQueue::exact, WorkQueue::put_again] {
         run_with_short_session(async |env| {
             let queue = with_retries(WorkQueue::new(&env.client, "/q").unwrap());

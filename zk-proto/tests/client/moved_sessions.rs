@@ -35,9 +35,10 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
 /// A 3.5 server closes the connection on `getEphemerals`, so merely holding locks must not make the
 /// client send it.
 ///
-/// After each reconnect, the client looks for nodes that it has released, in case a restored backup
-/// has brought them back. It normally lists their parents, and recognizes the nodes by a tag in
-/// their names. It uses `getEphemerals` if there are more than two parents, or a node had no tag.
+/// After each reconnect, the client searches for lock nodes that it has *released*, in case a
+/// restored backup has brought them back. It normally lists their parents, and recognizes its nodes
+/// by a unique tag in their names. It needs `getEphemerals` only if the released nodes had more
+/// than two parents, or one of them had no tag. Nodes that are still held must not count.
 #[test]
 fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(
@@ -49,8 +50,8 @@ fn a_holder_sends_no_unsupported_request_to_an_old_server() {
             // The only released node. Listing `/lock` is enough to look for it.
             lock.acquire().await.unwrap().release().await.unwrap();
             let guard = lock.acquire().await.unwrap();
-            // Releasing these two would make the client use `getEphemerals`: they bring the number
-            // of parents to three, and the prefix `job_` replaces the tag.
+            // These two stay held. If they counted as released, the client would use
+            // `getEphemerals`: there would be three parents, and a node named `job_…` has no tag.
             let _lease = Semaphore::new(&env.client, "/leases", Maximum::Fixed(2)).unwrap().acquire().await.unwrap();
             let _named =
                 Lock::new(&env.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();

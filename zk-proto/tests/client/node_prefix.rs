@@ -1,7 +1,8 @@
 //! Concurrent acquires of one client on a lock with `node_prefix`.
 //!
-//! Their node names have no unique part. An acquire that searches for its node, after a lost reply
-//! or a cancellation, must not take or delete the node of another.
+//! A lock node's name normally identifies the acquire that created it. With `node_prefix`, it is
+//! only a fixed prefix and a sequence number. An acquire that searches for its node, after a lost
+//! reply or a cancellation, must still not take or delete the node of another acquire.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. The lock
 //! is at `/l`, with nodes such as `n_0000000000`.
@@ -107,8 +108,9 @@ fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
 
 #[test]
 fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
-    // `searching` skips the node of `cancelled` while that acquire is alive. Varying `polls` puts
-    // the cancellation before and after that point of the search.
+    // `searching` loses its reply, and searches for its node. The search skips the node of
+    // `cancelled` while that acquire is alive. Varying `polls` cancels it both before and after its
+    // node is skipped.
     for polls in 0..8 {
         run(async |env| {
             let cancelled = start_acquire(&env).await;

@@ -22,7 +22,7 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// Returns a path whose name is `number`, padded with zeros to 280 characters.
 fn long_path(number: usize) -> String {
-    format!("/{number:0280}")
+    format!("/{number:0width$}", width = 280)
 }
 
 /// Returns the peak encoded size of all ephemeral paths while `work` runs.
@@ -56,7 +56,7 @@ async fn put_all(queue: &Queue, items: usize) {
 /// characters exceed the threshold of 256 KiB.
 async fn turn_on_early_deletes(env: &TestEnv) {
     for number in 0..9 {
-        env.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
+        env.client.create(&format!("/{number:0width$}", width = 30_000), b"").ephemeral().await.unwrap();
     }
 }
 
@@ -103,9 +103,9 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
 }
 
 #[test]
-fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemerals() {
+fn an_updates_receipt_is_deleted_early_only_above_the_threshold() {
     run(async |env| {
-        // An update's receipt is called a *marker*. Those for `/n` are below `/n-ops`.
+        // An exactly-once update of `/n` creates its receipt below `/n-ops`.
         env.other_client.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
         let update = Update::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
@@ -116,7 +116,7 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
             env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
-        // Normally the background task looks the marker up before deleting it, starting with a
+        // Normally the background task looks the receipt up before deleting it, starting with a
         // `sync`. So a `Delete` right after the write can only be an early delete.
         assert_eq!(request_after_write().await, Some(OpCode::Sync));
         turn_on_early_deletes(&env).await;
@@ -124,10 +124,10 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
     });
 }
 
-/// A dropped take puts its item back only if its receipt proves that it has deleted the item. An
-/// early delete of that receipt would lose the item.
+/// A take that is dropped after deleting an item must put the item back. It does so only if its
+/// receipt proves the deletion, so an early delete of that receipt would lose the item.
 #[test]
-fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ephemerals() {
+fn early_deletes_spare_the_receipt_that_a_dropped_take_needs() {
     run(async |env| {
         let queue = exact_queue(&env.client, "/q").await;
         put_all(&queue, 1).await;
@@ -173,9 +173,10 @@ fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() 
         let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
 
         assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
-        // In a burst, the first refused delete would come only after all puts. So once more than
-        // 1,024 requests are queued, each further put also tests whether it may delete its receipt,
-        // and fails. Only the puts before that leave a receipt.
+        // The ACL forbids deleting receipts, but the background deletes would reveal that only
+        // after the whole burst. So a put that finds more than 1,024 requests queued also tests the
+        // delete permission, and here fails. The first 1,025 puts find 0 to 1,024 requests, so they
+        // succeed and leave a receipt.
         assert_eq!(env.ephemerals().len(), 1_025);
     });
 }

@@ -16,8 +16,8 @@ use zk_proto::{
 
 use crate::{prelude::*, scripted::ReceivedRequest};
 
-fn create_reply(path: &str, zxid: i64) -> Create2Response {
-    let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
+fn create_reply(path: &str, czxid: i64) -> Create2Response {
+    let stat = Stat { czxid: Zxid(czxid), ephemeral_owner: SESSION, ..Stat::default() };
     Create2Response { path: Some(Text::from(path)), stat }
 }
 
@@ -85,11 +85,11 @@ fn a_lock_on_a_new_path_costs_three_round_trips() {
 fn creating_parents_with_an_ended_client_fails() {
     let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
     let (mut server, client) = ScriptedServer::connected_with(builder);
-    let mut made = ManualTask::pending(ensure_path(&client, "/a/b", None));
+    let mut ensure = ManualTask::pending(ensure_path(&client, "/a/b", None));
 
     server.expire();
 
-    assert!(matches!(made.result(), Err(Error::Ended { end: End::Expired, .. })));
+    assert!(matches!(ensure.result(), Err(Error::Ended { end: End::Expired, .. })));
     assert!(matches!(expect_ready(ensure_path(&client, "/a/b", None)), Err(Error::Ended { end: End::Expired, .. })));
 }
 
@@ -129,9 +129,21 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
     assert!(
         !server.requests.iter().any(deletes_another_receipt),
-        "only the first one is deleted: {:?}",
+        "only the first receipt may be deleted: {:?}",
         server.requests
     );
+}
+
+/// Makes the pending `exists` of `path` fail, by answering it twice with a wrong xid. Each such
+/// reply breaks the connection, and after the second the client stops resending the request.
+fn fail_pending_exists(server: &mut ScriptedServer, path: &str) {
+    for _ in 0..2 {
+        assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec![path]));
+        let request = server.requests.pop_front().unwrap();
+        server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
+        server.deliver();
+        server.connect(SESSION);
+    }
 }
 
 /// After a lost create, the client searches for its node: it lists the session's ephemeral nodes,
@@ -194,10 +206,12 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     // With a fixed prefix, a name does not show which contender has created the node.
     let first = "job_0000000000";
     let second = "job_0000000001";
+    let first_czxid = 10;
+    let second_czxid = 11;
     let mut holder = server.start(lock.acquire());
-    server.answer(&create_reply(&format!("/lock/{first}"), 10));
+    server.answer(&create_reply(&format!("/lock/{first}"), first_czxid));
     let held = loop {
-        serve_lock(&mut server, &[(first, 10)], None);
+        serve_lock(&mut server, &[(first, first_czxid)], None);
         if let Poll::Ready(held) = holder.poll() {
             break held.unwrap();
         }
@@ -209,19 +223,19 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.reconnect();
     assert!(waiter.is_pending());
     server.run_until_idle();
-    // Meanwhile the holder releases. A name with a fixed prefix can be reused, so the release
-    // checks the node's `czxid` before it deletes. The waiter's search checks the same node, which
-    // has the lowest name. Run both until each has its `exists` pending.
+    // Meanwhile the holder releases. Run both calls until each has an `exists` of `first` pending:
+    // * The release verifies the node's `czxid`, because a name with a fixed prefix can be reused.
+    // * The waiter examines the nodes that could be its own, beginning with the lowest name.
     let mut release = server.start(held.release());
     let is_exists = |request: &ReceivedRequest| request.op == OpCode::Exists;
     while server.requests.iter().filter(|request| is_exists(request)).count() < 2 {
-        serve_lock(&mut server, &[(first, 10), (second, 11)], Some(OpCode::Exists));
+        serve_lock(&mut server, &[(first, first_czxid), (second, second_czxid)], Some(OpCode::Exists));
         assert!(waiter.is_pending());
         server.run_until_idle();
     }
     // The first `exists` is the release's, because the waiter had to list the session's nodes
     // before it sent its own. The release sees that the node is still there, and deletes it.
-    let stat = Stat { czxid: Zxid(10), ephemeral_owner: SESSION, ..Stat::default() };
+    let stat = Stat { czxid: Zxid(first_czxid), ephemeral_owner: SESSION, ..Stat::default() };
     server.answer(&ExistsResponse { stat });
     assert!(release.is_pending());
     server.run_until_idle();
@@ -240,7 +254,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
             break acquired.unwrap();
         }
         server.run_until_idle();
-        serve_lock(&mut server, &[(second, 11)], None);
+        serve_lock(&mut server, &[(second, second_czxid)], None);
     };
     assert_eq!(acquired.path(), format!("/lock/{second}"));
 }
@@ -263,18 +277,6 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     }
 
     assert_eq!(server.pending_paths(), ["/lock/job_0000000000"]);
-}
-
-/// A reply with the wrong xid breaks the connection. After two of those, the session stops
-/// resending the request, and fails it.
-fn fail_pending_exists(server: &mut ScriptedServer, path: &str) {
-    for _ in 0..2 {
-        assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::Exists], vec![path]));
-        let request = server.requests.pop_front().unwrap();
-        server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
-        server.deliver();
-        server.connect(SESSION);
-    }
 }
 
 /// This only has to compile. If `data` were generic, `as_ref` could not infer its type, and the
@@ -316,17 +318,18 @@ fn first_created_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
     server.connect(SessionId(session));
     assert!(running.is_pending());
     server.run_until_idle();
-    server.requests.iter().find(|request| request.op == OpCode::Create2).expect("it creates a node").path.clone()
+    let create = server.requests.iter().find(|request| request.op == OpCode::Create2);
+    create.expect("the recipe should send a create").path.clone()
 }
 
 #[track_caller]
 fn assert_depends_on_session(recipe: impl AsyncFn(&Client) + Copy) {
     let first = first_created_path(1, recipe);
-    assert_eq!(first_created_path(1, recipe), first, "a run can be repeated");
+    assert_eq!(first_created_path(1, recipe), first, "the same seed and session should give the same path");
     // Compare session 1 with each id that differs in one bit. Flipping bit 0 would give id 0, which
     // means no session.
     for bit in 1..64 {
-        assert_ne!(first_created_path(1 | 1 << bit, recipe), first, "bit {bit}");
+        assert_ne!(first_created_path(1 | (1 << bit), recipe), first, "bit {bit}");
     }
 }
 
@@ -353,7 +356,7 @@ fn names_depend_on_each_bit_of_the_session() {
 /// A member's name is provisional until the client has a session. If the caller asks for it before
 /// that, the node must get the name that the caller has seen.
 #[test]
-fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
+fn a_members_name_matches_its_node_even_if_read_before_connecting() {
     for asks_early in [false, true] {
         let (mut server, client) = ScriptedServer::new();
         let member = Group::new(&client, "/a").unwrap().layout(GroupLayout::KazooParty).join("us", b"").unwrap();

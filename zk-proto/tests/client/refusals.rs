@@ -18,7 +18,8 @@ use crate::{
 const MINUTE_MS: u64 = 60_000;
 /// The longest back-off between two checks of a lock holder's node.
 const MAX_HOLDER_BACKOFF_MS: u64 = 5_000;
-/// The longest back-off between two attempts to delete a node, while there are few such nodes.
+/// The longest back-off between two attempts to delete a node. It is longer if the client has many
+/// nodes to delete.
 const MAX_DELETE_BACKOFF_MS: u64 = 10_000;
 
 impl TestEnv {
@@ -101,7 +102,7 @@ fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
 }
 
 #[test]
-fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
+fn a_leader_stops_leading_when_its_reads_stay_throttled() {
     run(async |env| {
         // This leader keeps leading while it cannot confirm its node, until it presumes the node
         // lost.
@@ -109,8 +110,8 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
         let candidate = latch.campaign();
         let first = wait_for_term(&candidate).await;
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
-        // `revoke` writes to the leader's node, as a request to step down that this test ignores.
-        // The write fires the leader's watch, and makes it read the node again.
+        // Makes the leader reread its node: `revoke` writes to the node, which fires the leader's
+        // watch. `revoke` only asks a leader to step down, and does not end the term.
         revoke(&env.other_client, first.path()).await.unwrap();
         // The session timeout is 60 s. The first check is well within it, the second beyond it.
         env.sleep_ms(10_000).await;
@@ -126,7 +127,7 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
 }
 
 #[test]
-fn a_holder_that_may_not_read_its_node_holds_the_lock_and_learns_of_its_loss() {
+fn a_holder_without_read_permission_keeps_the_lock_and_notices_a_deletion() {
     run(async |env| {
         env.other_client.create("/a", b"").await.unwrap();
         let unreadable = [Acl::new(Perms::WRITE, "world", "anyone")];
@@ -251,7 +252,7 @@ fn an_undeleted_node_does_not_delay_the_end_of_its_client() {
 }
 
 #[test]
-fn a_kept_node_that_may_not_be_read_says_so_and_backs_off() {
+fn an_unreadable_kept_node_reports_no_auth_and_backs_off() {
     run(async |env| {
         let unreadable = [Acl::new(Perms::ADMIN, "world", "anyone")];
         let kept = KeptNode::new(&env.client, "/node").unwrap().acl(&unreadable).keep();
@@ -265,8 +266,8 @@ fn a_kept_node_that_may_not_be_read_says_so_and_backs_off() {
     });
 }
 
-/// The client renews the TTL by writing to a child of the node, which the node's ACL does not
-/// cover. The unchanged `created` shows that the node did not expire in between.
+/// The client renews the TTL by writing to a child of the node, so it needs no write permission on
+/// the node itself. An unchanged `created` shows that the node was not recreated after an expiry.
 #[test]
 fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
     run(async |env| {
@@ -302,7 +303,7 @@ fn throttled_calls_back_off_and_keep_their_time_limits() {
 
 /// Creates some nodes, and calls `refuse_writes`. Then checks that each call which needs no write
 /// still succeeds.
-async fn calls_without_writes(env: TestEnv, refuse_writes: impl AsyncFnOnce(&TestEnv)) {
+async fn assert_calls_without_writes_succeed(env: TestEnv, refuse_writes: impl AsyncFnOnce(&TestEnv)) {
     let client = &env.client;
     let other = &env.other_client;
     let lease = |client, holder| TimeLease::new(client, "/a/lease", holder, || SystemTime::UNIX_EPOCH).unwrap();
@@ -352,16 +353,16 @@ async fn calls_without_writes(env: TestEnv, refuse_writes: impl AsyncFnOnce(&Tes
 
 #[test]
 fn calls_that_need_no_write_succeed_on_a_read_only_server() {
-    run_without_session(|env| calls_without_writes(env, TestEnv::lose_quorum));
+    run_without_session(|env| assert_calls_without_writes_succeed(env, TestEnv::lose_quorum));
 }
 
 #[test]
 fn calls_that_need_no_write_succeed_at_a_hard_quota() {
-    run(|env| calls_without_writes(env, async |env| env.set_quota(1).await));
+    run(|env| assert_calls_without_writes_succeed(env, async |env| env.set_quota(1).await));
 }
 
 #[test]
-fn a_barrier_that_is_set_can_be_set_without_the_right_to_create_it() {
+fn setting_an_existing_barrier_needs_no_create_permission() {
     run(async |env| {
         ensure_path(&env.other_client, "/a/barrier", None).await.unwrap();
         env.forbid("/a", Perms::CREATE).await;
@@ -389,7 +390,7 @@ fn a_barrier_waiter_does_not_trust_a_read_only_server() {
 
 /// Starts a candidate, a kept node and a consumer while the server refuses creates below `/a`. None
 /// may give up: each must succeed after `admit_writes` has ended the refusals.
-async fn waiters_resume(env: TestEnv, admit_writes: impl AsyncFnOnce(&TestEnv)) {
+async fn assert_waiters_resume(env: TestEnv, admit_writes: impl AsyncFnOnce(&TestEnv)) {
     let candidate = LeaderLatch::new(&env.client, "/a/election").unwrap().campaign();
     let kept = KeptNode::new(&env.client, "/a/kept").unwrap().keep();
     let queue = Queue::new(&env.client, "/a/queue").unwrap();
@@ -412,7 +413,7 @@ async fn waiters_resume(env: TestEnv, admit_writes: impl AsyncFnOnce(&TestEnv)) 
 fn waiters_resume_when_the_server_has_a_quorum_again() {
     run_without_session(async |env| {
         env.lose_quorum().await;
-        waiters_resume(env, async |env| env.regain_quorum()).await;
+        assert_waiters_resume(env, async |env| env.regain_quorum()).await;
     });
 }
 
@@ -420,12 +421,12 @@ fn waiters_resume_when_the_server_has_a_quorum_again() {
 fn waiters_resume_when_the_quota_is_raised() {
     run(async |env| {
         env.set_quota(1).await;
-        waiters_resume(env, async |env| env.set_quota(100).await).await;
+        assert_waiters_resume(env, async |env| env.set_quota(100).await).await;
     });
 }
 
 #[test]
-fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
+fn an_in_turn_consumer_can_take_although_the_quota_is_full() {
     run(async |env| {
         let queue = Queue::new(&env.client, "/a/queue").unwrap().in_turn();
         assert_eq!(queue.put(b"item").await, Ok(Put::Done));
@@ -441,9 +442,9 @@ fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
 fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
     run(async |env| {
         env.set_quota(10).await;
-        // A *release* is one published version of a configuration. The large one needs too many
-        // nodes. Servers check a quota against the usage before each transaction, so one large
-        // transaction would pass. `batch(1)` writes each setting separately.
+        // A *release* is one published version of a configuration, with a node for each setting. So
+        // 20 settings exceed the quota of 10. `batch(1)` writes them one at a time, because a
+        // single transaction would pass: servers check only the usage before each transaction.
         let releases = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(1);
         let large: Settings = (0..20).map(|key| (key.to_string(), "value".into())).collect();
         assert_eq!(releases.publish(&large).await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));

@@ -12,6 +12,7 @@ use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
 const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
 
+/// Calls a method such as `synced`, on the same recipe each time.
 type Call = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
 /// Binds a method to its recipe, and erases their types.
@@ -80,7 +81,7 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
 }
 
 #[test]
-fn new_credentials_cause_an_attempt() {
+fn adding_credentials_triggers_an_immediate_retry() {
     with_each_denied_recipe(async |env, path, call| {
         env.unhide(path).await;
 
@@ -113,10 +114,11 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
     with_each_denied_recipe(async |env, path, call| {
-        // No attempt can finish without a connection, so the call returns the last error. `/key` is
-        // exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting was denied,
-        // so the call would wait.
-        if !path.ends_with("/key") {
+        // No attempt can finish without a connection, so the call returns the last error. The
+        // exception is a denied setting of `ConfigReleases`: the subscriber clears that error on a
+        // disconnect, so its call would wait for the reconnect.
+        let is_setting = path.ends_with("/key");
+        if !is_setting {
             assert_eq!(env.while_disconnected(call()).await, NO_AUTH);
         }
 

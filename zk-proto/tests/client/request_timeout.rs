@@ -11,15 +11,16 @@
 use crate::prelude::*;
 
 const LIMIT: Duration = Duration::from_millis(500);
-/// A timeout of a request that was certainly not applied: it was never sent, or was throttled.
-const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };
+/// The timeout of a request that was certainly not applied. `Sent::No` covers both a request that
+/// was never sent, and one that the server refused as throttled.
+const NOT_APPLIED: Error = Error::TimedOut { sent: Sent::No };
 
 fn with_request_timeout(builder: Builder) -> Builder {
     builder.request_timeout(LIMIT)
 }
 
 /// Awaits `call`, and asserts its duration on the clock of the client that gets no faults.
-async fn assert_takes<T>(env: &TestEnv, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
+async fn assert_duration<T>(env: &TestEnv, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
     // Sleeping for no time lets the driver run, which updates `driver_time`.
     env.sleep_ms(0).await;
     let begun = env.other_client.driver_time();
@@ -36,10 +37,10 @@ fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
         let chrooted = env.client.chroot("/a").unwrap();
         let outage = env.while_disconnected(async {
             let unlimited = client.create("/waits", b"").timeout(Duration::MAX).send();
-            assert_eq!(assert_takes(&env, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
+            assert_eq!(assert_duration(&env, LIMIT, client.create("/a", b"")).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, chrooted.exists("/").send()).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_APPLIED));
             // This request completes only after the outage, so return it without awaiting it. The
             // `Some` keeps clippy from reporting a forgotten `.await`.
             Some(unlimited)
@@ -60,25 +61,25 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
         let calls = async {
             // Recipes with a retry policy report the timeout as `GaveUp`, and the others as an
             // error.
-            let gave_up = assert_takes(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
+            let gave_up = assert_duration(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
-            assert_eq!(assert_takes(&env, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_duration(&env, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let number = AtomicNumber::new(client, "/a").unwrap();
-            assert_eq!(assert_takes(&env, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_duration(&env, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
             assert!(matches!(
-                assert_takes(&env, LIMIT, ensure_path(client, "/a", None)).await,
+                assert_duration(&env, LIMIT, ensure_path(client, "/a", None)).await,
                 Err(Error::TimedOut { .. })
             ));
-            assert_eq!(assert_takes(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_duration(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_APPLIED));
             let batcher = WriteBatcher::new(client);
-            let batched = assert_takes(&env, LIMIT, batcher.write(Op::create("/a", b""))).await;
+            let batched = assert_duration(&env, LIMIT, batcher.write(Op::create("/a", b""))).await;
             assert!(matches!(batched, Err(Error::TimedOut { .. })));
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
-            assert_eq!(assert_takes(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
+            assert_eq!(assert_duration(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_APPLIED));
             // The client that a recipe exposes has the default timeout too.
-            assert_eq!(assert_takes(&env, LIMIT, updater.client().exists("/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_duration(&env, LIMIT, updater.client().exists("/a")).await, Err(NOT_APPLIED));
         };
         env.while_disconnected(calls).await;
 
@@ -93,7 +94,7 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
 /// so it reports `Sent::Perhaps` even if the client was disconnected throughout.
 macro_rules! assert_time_out {
     ($env:expr, $($call:expr),+ $(,)?) => {$(
-        let error = assert_takes($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
+        let error = assert_duration($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
         assert_eq!(error, Some(Error::TimedOut { sent: Sent::Perhaps }.to_string()), stringify!($call));
     )+};
 }
@@ -106,7 +107,7 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         let lock = Lock::new(client, "/a").unwrap();
         let rw_lock = RwLock::new(client, "/b").unwrap();
         let writer = rw_lock.write().await.unwrap();
-        let several = MultiLock::new(client, ["/c", "/d"]).unwrap();
+        let multi_lock = MultiLock::new(client, ["/c", "/d"]).unwrap();
         let semaphore = Semaphore::new(client, "/e", 1).unwrap();
         let barrier = Barrier::new(client, "/f").unwrap();
         let lease = TimeLease::new(client, "/g", "us", || SystemTime::UNIX_EPOCH).unwrap();
@@ -117,7 +118,13 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         let discovery = discovery::Discovery::new(client, "/j").unwrap();
 
         let calls = async {
-            assert_time_out!(&env, lock.try_acquire(), lock.contenders(), lock.participants(), several.try_acquire());
+            assert_time_out!(
+                &env,
+                lock.try_acquire(),
+                lock.contenders(),
+                lock.participants(),
+                multi_lock.try_acquire()
+            );
             assert_time_out!(&env, rw_lock.try_read(), rw_lock.try_write(), rw_lock.contenders(), writer.downgrade());
             assert_time_out!(&env, semaphore.try_acquire(), semaphore.leases(), discovery.services());
         };
@@ -153,14 +160,13 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let second = work.take().await.unwrap();
 
         let calls = async {
-            // A put times out however it handles a lost reply: by default, by finding out the
-            // result (`exact`), or by resending (`put_again`). Any size limit that leaves room
-            // would do.
+            // The timeout applies to all three kinds of put: the default, exactly-once (`exact`),
+            // and resending (`put_again`). The capacity of 9 is arbitrary, and never reached.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
-                assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
+                assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Err(NOT_APPLIED));
             }
-            assert_eq!(assert_takes(&env, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&env, LIMIT, queue.try_take()).await, Err(NOT_SENT));
+            assert_eq!(assert_duration(&env, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, queue.try_take()).await, Err(NOT_APPLIED));
             assert_time_out!(&env, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
             assert_time_out!(&env, first.ack(), second.requeue_at_tail());
         };
@@ -197,22 +203,26 @@ fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
 
         lose_reply_and_throttle(&env, OpCode::Create2);
-        assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
         // The server still throttles every request, so it refuses this put until the timeout.
-        assert_eq!(assert_takes(&env, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
+        assert_eq!(
+            assert_duration(&env, LIMIT, queue.put(b"")).await,
+            Err(NOT_APPLIED),
+            "a throttled put was not applied"
+        );
         // The items of the first put and of the `Unknown` one.
         assert_eq!(env.children("/queue").len(), 2);
 
         // This replaces the filter, so the take's reads succeed until it sends its delete.
         lose_reply_and_throttle(&env, OpCode::Delete);
-        assert!(matches!(assert_takes(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        assert!(matches!(assert_duration(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
         // The `Unknown` take has deleted its item.
         assert_eq!(env.children("/queue").len(), 1);
     });
 }
 
 #[test]
-fn a_put_waits_for_room_beyond_the_default() {
+fn a_put_to_a_full_queue_waits_beyond_the_default_timeout() {
     run_with(with_request_timeout, async |env| {
         let queue = Queue::new(&env.client, "/queue").unwrap().limit(1, WhenFull::Wait);
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
@@ -233,7 +243,7 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
         let released = lock("/a").await;
         let dropped = lock("/b").await;
-        let several = MultiLock::new(client, ["/c", "/d"]).unwrap().acquire().await.unwrap();
+        let multi_lock = MultiLock::new(client, ["/c", "/d"]).unwrap().acquire().await.unwrap();
         let member = Group::new(client, "/e").unwrap().join("us", b"").unwrap();
         member.joined().await.unwrap();
         let partitioner_member = Partitioner::new(client, "/f", ["p"]).unwrap().join("us").unwrap();
@@ -242,11 +252,11 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
         let shutdown = async {
             drop(dropped);
             let results = [
-                assert_takes(&env, LIMIT, released.release()).await,
-                assert_takes(&env, LIMIT, several.release()).await,
-                assert_takes(&env, LIMIT, member.leave()).await,
-                assert_takes(&env, LIMIT, partition.release()).await,
-                assert_takes(&env, LIMIT, partitioner_member.leave()).await,
+                assert_duration(&env, LIMIT, released.release()).await,
+                assert_duration(&env, LIMIT, multi_lock.release()).await,
+                assert_duration(&env, LIMIT, member.leave()).await,
+                assert_duration(&env, LIMIT, partition.release()).await,
+                assert_duration(&env, LIMIT, partitioner_member.leave()).await,
             ];
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
             // Stay disconnected well beyond `LIMIT`: the background deletes must not give up.
@@ -313,7 +323,7 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
 
             assert_eq!(client.metrics().operations.iter().map(|operation| operation.timed_out).sum::<u64>(), 0);
             assert_eq!(env.ephemerals(), [""; 0]);
-            assert_eq!(client.exists("/").await, Err(NOT_SENT), "the limit is in effect");
+            assert_eq!(client.exists("/").await, Err(NOT_APPLIED), "the limit is in effect");
         },
     );
 }

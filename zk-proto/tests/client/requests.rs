@@ -15,7 +15,7 @@ use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2
 use crate::prelude::*;
 
 #[test]
-fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
+fn requests_are_sent_in_call_order_unless_they_are_dropped() {
     let (mut server, client) = ScriptedServer::connected();
     // Discard the wake-ups from connecting.
     server.driver_wakes.take_count();
@@ -113,7 +113,7 @@ fn reads_are_resent_by_default_unless_they_set_a_watch() {
     let _raw = ManualTask::pending(client.request(GetChildren2::new("/raw")));
     let _synced = ManualTask::pending(client.sync("/sync"));
     let mut watched = ManualTask::pending(client.get_data("/watched").watch());
-    let _kept = server.start(client.get_data("/kept").watch().resend());
+    let _opted_in = server.start(client.get_data("/kept").watch().resend());
 
     server.reconnect();
 
@@ -177,13 +177,13 @@ fn enter_send_queue<F: Future>(caller: &mut ManualTask<F>) {
 /// first caller to be polled, requests would reach the server out of order.
 #[test]
 fn waiting_callers_enter_the_send_queue_in_order() {
-    let (mut server, client, pending) = with_full_send_queue();
+    let (mut server, client, blocking_reads) = with_full_send_queue();
     let mut waiting: Vec<_> =
         ["/1", "/2", "/3"].into_iter().map(|path| ManualTask::pending(client.get_data(path))).collect();
 
     let mut order = Vec::new();
-    // Answers one request per round: first `/0` and `/x` of `pending`, then the waiting three.
-    while order.len() < pending.len() + waiting.len() {
+    // Answers one request per round: first `/0` and `/x`, then the waiting three.
+    while order.len() < blocking_reads.len() + waiting.len() {
         order.push(server.requests[0].path.clone());
         server.answer(&data_reply(""));
         // Each reply frees one place in the send queue, for one waiting caller.
@@ -201,14 +201,14 @@ fn waiting_callers_enter_the_send_queue_in_order() {
     }
 
     assert_eq!(order, ["/0", "/x", "/1", "/2", "/3"]);
-    drop(pending);
+    drop(blocking_reads);
 }
 
 /// A caller that is woken for a free place and then cancelled must pass the wake-up on. Otherwise
 /// the next caller would keep waiting although the send queue has room.
 #[test]
-fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
-    let (mut server, client, pending) = with_full_send_queue();
+fn a_cancelled_caller_passes_its_wake_up_to_the_next() {
+    let (mut server, client, blocking_reads) = with_full_send_queue();
     let first = ManualTask::pending(client.get_data("/1"));
     let mut second = ManualTask::pending(client.get_data("/2"));
     server.answer(&data_reply("0"));
@@ -220,11 +220,11 @@ fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
     enter_send_queue(&mut second);
     server.answer(&data_reply("x"));
     assert_eq!(server.pending_paths(), ["/2"]);
-    drop(pending);
+    drop(blocking_reads);
 }
 
 #[test]
-fn a_withdrawn_request_makes_room_too() {
+fn withdrawing_a_queued_request_wakes_a_waiting_caller() {
     let (mut server, client, [_in_flight, queued]) = with_full_send_queue();
     let mut waiting = ManualTask::pending(client.get_data("/waiting"));
 
@@ -237,7 +237,7 @@ fn a_withdrawn_request_makes_room_too() {
 
 #[test]
 fn the_time_limit_counts_the_wait_for_room() {
-    let (mut server, client, pending) = with_full_send_queue();
+    let (mut server, client, blocking_reads) = with_full_send_queue();
     let mut early = ManualTask::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
     let mut late = server.start(client.get_data("/late").timeout(Duration::from_secs(2)));
 
@@ -254,12 +254,12 @@ fn the_time_limit_counts_the_wait_for_room() {
     server.advance(Duration::from_millis(1));
     // `/x` is still in flight, so `late` has never left the send queue.
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::No }));
-    drop(pending);
+    drop(blocking_reads);
 }
 
 #[test]
 fn a_call_that_waits_for_room_fails_when_the_session_ends() {
-    let (mut server, client, pending) = with_full_send_queue();
+    let (mut server, client, blocking_reads) = with_full_send_queue();
     let mut waiting = ManualTask::pending(client.get_data("/waiting"));
 
     server.expire();
@@ -267,7 +267,7 @@ fn a_call_that_waits_for_room_fails_when_the_session_ends() {
     // `waiting` has not been polled since the expiry, but must not block a new request.
     let next = client.get_data("/next").send();
     assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
-    drop(pending);
+    drop(blocking_reads);
     // The client replaces the expired session. Any new id would do.
     server.connect(SessionId(0x99));
     assert_eq!(server.pending_paths(), ["/next"]);

@@ -4,8 +4,8 @@
 //! any worker that has returned an item twice *offers* it: it waits up to 750 ms for another worker
 //! to claim the item.
 //!
-//! If none does, the worker may be the only one, and must still make progress. So it takes the item
-//! itself, and makes no offer during a *cooldown* of eight times the wait.
+//! If no other worker claims the item, there may be none. So the worker takes the item itself. It
+//! then makes no offer during a *cooldown*, which lasts eight times as long as it has waited.
 
 use std::cell::Cell;
 
@@ -37,7 +37,7 @@ impl GiveBack {
 struct Tally {
     done: Cell<usize>,
     failures: Cell<usize>,
-    /// The worker that fails every item.
+    /// The index of the worker that fails every item. `None` during the warm-up.
     broken: Cell<Option<usize>>,
 }
 
@@ -205,21 +205,21 @@ fn cancelling_a_take_does_not_restart_the_offer() {
     });
 }
 
-/// A requeue gives the item a new node. The worker recognizes the item only if its very next take
-/// returns it. With three items in rotation, that never happens, so the worker makes no offer.
+/// A requeue moves the item to a new node. An earlier delivery then still counts towards an offer
+/// only if the worker got that item twice in a row. With three items in rotation, it never does.
 #[test]
-fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
+fn a_worker_that_requeues_several_items_in_turn_makes_no_offer() {
     run(async |env| {
         let queue = queue_of(&env.client);
         assert_eq!(queue.put_all(&[&b"job"[..]; 3]).await, Ok(Put::Done));
 
-        let postpone = async {
+        let requeues = async {
             for _ in 0..30 {
                 GiveBack::Requeue.apply(queue.take().await.unwrap()).await;
             }
         };
 
-        assert_eq!(timed(&env, postpone).await, Duration::ZERO);
+        assert_eq!(timed(&env, requeues).await, Duration::ZERO);
     });
 }
 
@@ -314,7 +314,7 @@ fn a_pause_after_a_failure_keeps_a_broken_worker_from_making_dead_letters() {
     // The offer expires, because the healthy workers are still busy. During the cooldown that
     // follows, the broken worker uses up the three claims of most items.
     assert!(dead_letters_beside_slow_workers(0) > 10);
-    // Now a third claim would come two pauses and an offer after the first, which is 2.75 s. A
-    // healthy worker is free within 2 s, and takes the item first.
+    // With a pause of 1 s, the broken worker's third claim would come 1 s + 1 s + 750 ms (the
+    // offer) after its first. A healthy worker is free within 2 s, and takes the item first.
     assert_eq!(dead_letters_beside_slow_workers(1_000), 0);
 }

@@ -53,6 +53,7 @@ pub(crate) struct ScriptedServer {
     pub(crate) now: Instant,
     /// The waker of the driver's task.
     pub(crate) driver_wakes: Arc<WakeCounter>,
+    /// The in-memory connection to the driver.
     link: Link,
     /// The connect request, while it is unanswered.
     pub(crate) handshake: Option<ConnectRequest>,
@@ -74,7 +75,8 @@ impl ScriptedServer {
     }
 
     pub(crate) fn with_builder(builder: Builder) -> (Self, Client) {
-        let (client, driver) = builder.build([7; 32]);
+        let random_seed = [7; 32];
+        let (client, driver) = builder.build(random_seed);
         let server = Self {
             driver,
             now: Instant::from_nanos(1),
@@ -103,9 +105,9 @@ impl ScriptedServer {
         self.accept_session(session, TIMEOUT);
     }
 
-    /// Opens a link and reads the connect request.
+    /// Advances the time until the client dials, and stores its connect request in `handshake`.
     pub(crate) fn dial(&mut self) {
-        // Jumps from timer to timer until the client dials. The bound turns a hang into a panic.
+        // The bound turns a hang into a panic.
         for _ in 0..100 {
             self.run_until_idle();
             if self.handshake.is_some() {
@@ -113,7 +115,7 @@ impl ScriptedServer {
             }
             self.now = self.now.max(self.driver.poll_timeout().expect("a reconnect is scheduled"));
         }
-        panic!("no link is wanted");
+        panic!("the client sent no connect request within 100 timers");
     }
 
     /// Answers the connect request. A timeout of zero means that the session has expired.
@@ -139,7 +141,10 @@ impl ScriptedServer {
             self.receive_requests();
             if self.driver.poll_timeout().is_some_and(|deadline| deadline <= self.now) {
                 self.driver.handle_timeout(self.now);
-                assert!(self.driver.poll_timeout().is_none_or(|deadline| deadline > self.now));
+                assert!(
+                    self.driver.poll_timeout().is_none_or(|deadline| deadline > self.now),
+                    "a timer is still due after `handle_timeout`"
+                );
                 continue;
             }
             let waker = Waker::from(self.driver_wakes.clone());
@@ -340,6 +345,6 @@ impl<F: Future> ManualTask<F> {
 pub(crate) fn expect_ready<F: IntoFuture>(future: F) -> F::Output {
     match ManualTask::new(future).poll() {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("not complete yet"),
+        Poll::Pending => panic!("expected the future to be ready at its first poll"),
     }
 }

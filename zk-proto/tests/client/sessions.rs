@@ -115,7 +115,7 @@ fn the_last_handle_closes_the_session() {
 
     drop(client);
     server.run_until_idle();
-    assert!(server.requests.is_empty(), "there is another client");
+    assert!(server.requests.is_empty(), "`chrooted` should keep the session open");
     // Resets the count of the driver's wake-ups.
     server.driver_wakes.take_count();
     drop(chrooted);
@@ -140,7 +140,7 @@ fn an_unfinished_request_or_a_watcher_keeps_the_session_open() {
     let (_, _, watcher) = request.result().unwrap();
     drop(request);
     server.run_until_idle();
-    assert!(server.requests.is_empty(), "there is a watcher");
+    assert!(server.requests.is_empty(), "the watcher should keep the session open");
     drop(watcher);
     server.run_until_idle();
 
@@ -194,7 +194,7 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     driver.handle_timeout(time);
     driver.handle_timeout(zk_proto::Instant::ORIGIN + Duration::from_secs(6));
 
-    let Err(Error::Connect(failure)) = connecting.result() else { panic!("it has failed") };
+    let Err(Error::Connect(failure)) = connecting.result() else { panic!("expected a connect error") };
     assert_eq!(failure.servers.len(), 3);
     for (server, cause) in &failure.servers {
         let was_refused = refused.iter().any(|refused| refused.same_place(server));
@@ -208,21 +208,21 @@ fn failing_to_connect_names_the_cause_for_each_server() {
 #[test]
 fn a_change_to_one_client_does_not_affect_others_of_the_same_builder() {
     let builder = Builder::from_config(config());
-    let (mut changed, one) = ScriptedServer::with_builder(builder.clone());
-    let (mut other, another) = ScriptedServer::with_builder(builder);
-    changed.connect(SESSION);
+    let (mut changed_server, changed) = ScriptedServer::with_builder(builder.clone());
+    let (mut untouched_server, untouched) = ScriptedServer::with_builder(builder);
+    changed_server.connect(SESSION);
 
-    one.add_auth(AuthInfo::digest("user", "pass-word")).detach();
-    changed.run_until_idle();
-    changed.answer(&EmptyRecord);
-    // The builder's only server is `h1`. The new list lacks it, so `one` has to move.
-    one.set_servers("other".parse().unwrap());
-    changed.run_until_idle();
-    other.connect(SESSION);
+    changed.add_auth(AuthInfo::digest("user", "pass-word")).detach();
+    changed_server.run_until_idle();
+    changed_server.answer(&EmptyRecord);
+    // The builder's only server is `h1`. The new list lacks it, so `changed` has to move.
+    changed.set_servers("other".parse().unwrap());
+    changed_server.run_until_idle();
+    untouched_server.connect(SESSION);
 
-    let servers = [one, another].map(|client| client.server().map(|server| server.to_string()));
+    let servers = [changed, untouched].map(|client| client.server().map(|server| server.to_string()));
     assert_eq!(servers, [Some("other:2181".into()), Some("h1:2181".into())]);
-    assert!(other.pending_ops().is_empty(), "the other client sends no credentials");
+    assert!(untouched_server.pending_ops().is_empty(), "the other client sends no credentials");
 }
 
 #[test]
@@ -252,7 +252,8 @@ fn a_state_prints_in_words_and_says_whether_it_is_connected() {
     assert_eq!(state(), ("closed".into(), false));
 }
 
-/// The driver counts time from zero. An *origin* is what another clock showed at that moment.
+/// The driver's clock starts at zero. To convert its times to another clock, the client needs an
+/// *origin*: the time on that other clock when the driver's clock was zero.
 #[test]
 fn times_convert_once_the_driver_has_an_origin() {
     let (mut server, client) = ScriptedServer::connected();
@@ -292,15 +293,16 @@ fn each_client_reports_the_cause_of_its_own_expiry() {
 }
 
 #[test]
-fn a_driver_that_is_dropped_or_panics_is_the_cause() {
+fn last_loss_reports_a_dropped_or_panicked_driver() {
     for panicked in [false, true] {
         let (server, client) = ScriptedServer::connected();
 
         _ = catch_unwind(AssertUnwindSafe(move || {
-            // `server` owns the driver. If `panicked` is set, the assertion fails on purpose, so
-            // that the driver is dropped during unwinding.
+            // `server` owns the driver, which is dropped either normally or during unwinding.
             let _server = server;
-            assert!(!panicked, "the loop panics");
+            if panicked {
+                panic!("simulated panic of the event loop");
+            }
         }));
 
         let report = client.last_loss().unwrap();
@@ -311,7 +313,7 @@ fn a_driver_that_is_dropped_or_panics_is_the_cause() {
 /// Dropping the driver normally counts as a lost session. It must not if the program has already
 /// ended the client on purpose.
 #[test]
-fn a_client_that_was_detached_or_closed_has_lost_nothing() {
+fn a_detached_or_closed_client_reports_no_loss() {
     let (server, detached) = ScriptedServer::connected();
     detached.detach();
     let (other_server, closed) = ScriptedServer::connected();
@@ -332,7 +334,7 @@ fn connect_says_that_its_driver_has_stopped() {
 
     drop(runtime.take_driver());
 
-    let Err(Error::Connect(failure)) = connecting.result() else { panic!("it cannot connect") };
+    let Err(Error::Connect(failure)) = connecting.result() else { panic!("expected a connect error") };
     assert!(failure.to_string().ends_with("cause: the program dropped the client's driver"), "{failure}");
 }
 

@@ -46,7 +46,7 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
 }
 
 #[test]
-fn an_event_has_data_that_was_set_during_its_pass() {
+fn an_event_has_the_latest_data_even_if_it_changed_during_the_pass() {
     run(async |env| {
         env.other_client.create("/t/a", b"old").parents().await.unwrap();
         let cache = TreeCache::new(&env.client, "/t").unwrap();
@@ -76,7 +76,7 @@ fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
 
         env.other_client.create("/t", b"").await.unwrap();
-        let Some(CacheEvent::Added { path, node }) = events.next().await else { panic!("no addition") };
+        let Some(CacheEvent::Added { path, node }) = events.next().await else { panic!("expected an `Added` event") };
         env.other_client.delete("/t").await.unwrap();
         assert!(matches!(events.next().await, Some(CacheEvent::Removed { .. })));
 
@@ -115,8 +115,9 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         let mut events = cache.events();
         events.next().await; // begins the first pass, with `Added` for `/t`
 
-        // Only `Synced` is left of the pass, but the cache is disconnected: `None` means that no
-        // event is ready. No `Stale` comes, as a stream is stale until its first `Synced`.
+        // The next event would be `Synced`, but a disconnected cache must not report that. It does
+        // not report `Stale` either, because a stream already counts as stale until its first
+        // `Synced`. So the stream stays pending.
         assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 
         // Once `while_disconnected` has returned, the client can reconnect.

@@ -76,7 +76,7 @@ fn an_unreadable_new_node_holds_back_no_removal() {
         let new_node = env.other_client.create("/t/new", b"").acl(&Acl::creator_all()).send();
         env.other_client.delete("/t/old").await.unwrap();
         new_node.await.unwrap();
-        // Far less than the second after which the removal would be published anyway.
+        // Far less than the 1 s after which the removal would be published anyway.
         env.sleep_ms(100).await;
 
         let view = cache.snapshot();
@@ -106,30 +106,30 @@ fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
 }
 
 /// A removal waits only for the new nodes that are known when its wait begins. Later ones do not
-/// prolong the wait, so it never reaches the second that makes a view stale.
+/// prolong the wait, so it never reaches the 1 s limit that makes a view stale.
 #[test]
 fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
     // Any step in the middle of the run would do.
     const REMOVAL_STEP: usize = 100;
-    // A node is created every `interval` ms, and deleted `lifetime` steps later. In the first case,
-    // it is gone before the cache can read it. In the second, it lives long enough to be read.
-    for (lifetime, interval) in [(1, 5), (20, 25)] {
+    // Each step creates a node, which is deleted `lifetime_steps` later. A node that lives for 5 ms
+    // is gone before the cache can read it. One that lives for 20 × 25 ms is read.
+    for (lifetime_steps, step_ms) in [(1, 5), (20, 25)] {
         run(async |env| {
             let (cache, _) = synced_children_cache(&env, 0).await;
             env.limit_replies_per_second(200);
 
             for number in 0..300 {
                 env.other_client.create(&format!("/t/{number}"), b"").await.unwrap();
-                if number >= lifetime {
-                    env.other_client.delete(&format!("/t/{}", number - lifetime)).await.unwrap();
+                if number >= lifetime_steps {
+                    env.other_client.delete(&format!("/t/{}", number - lifetime_steps)).await.unwrap();
                 }
                 if number == REMOVAL_STEP {
                     env.other_client.delete("/t/old").await.unwrap();
                 }
-                env.sleep_ms(interval).await;
+                env.sleep_ms(step_ms).await;
 
                 assert!(!cache.snapshot().is_stale());
-                // 30 steps sleep for at most 750 ms, less than the second that a removal may wait.
+                // 30 steps sleep for at most 750 ms, less than the 1 s that a removal may wait.
                 if number >= REMOVAL_STEP + 30 {
                     assert!(cache.get("old").is_none());
                 }

@@ -43,14 +43,15 @@ fn a_try_succeeds_right_after_its_client_dropped_the_guard() {
 }
 
 #[test]
-fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
+fn a_try_gives_up_after_a_second_if_a_deletion_is_delayed() {
     run_with_short_session(async |env| {
         // With `node_prefix`, names are not unique, so a later holder's node may get the same path.
         let lock = Lock::new(&env.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
-        // A stalled server keeps the guard's transaction, and may still apply it. A later node with
-        // the same path would pass the transaction's check of the lock node. So the client delays
-        // the deletion of its node, for much longer than a try will wait.
+        // A stalled server holds back the guard's transaction, and may still apply it. The
+        // transaction checks that the lock node exists, so it would wrongly succeed if a later
+        // holder reused the path. To prevent that, the client delays deleting its node for far
+        // longer than 1 s.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         env.client.connected().await.unwrap();
@@ -99,8 +100,9 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
     }
 }
 
-/// A rival whose lease node comes later sees the earlier nodes, and gives up. If the first try also
-/// counted the rival's node, both would fail.
+/// A try creates its lease nodes, and then lists all leases to check the maximum. It must ignore a
+/// rival's later node, because that rival sees the earlier nodes and gives up. Otherwise both would
+/// fail.
 #[test]
 fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
     run_with_short_session(async |env| {

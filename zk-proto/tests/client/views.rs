@@ -8,6 +8,9 @@
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Tests of
 //! permissions run on two versions, because the in-memory 3.9 checks the ACL for `exists` and the
 //! in-memory 3.8 does not. Real servers check it since 3.8.4 and 3.9.2.
+//!
+//! An ACL change causes no event, so caches check their nodes periodically. These checks are on
+//! under `run_on_3_8_and_3_9`, and off under `run`.
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
@@ -48,7 +51,7 @@ async fn count_reads(env: &TestEnv, change: impl IntoFuture) -> Reads {
 }
 
 #[test]
-fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
+fn a_resync_rereads_only_changed_or_small_nodes() {
     #[derive(Debug)]
     struct Case {
         nodes: usize,
@@ -166,30 +169,33 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         let tree_view = tree.synced().await.unwrap();
         let children_view = children_cache.synced().await.unwrap();
-        // Unlike a cache's `synced()`, that of a view is a getter: it returns the zxid of the last
-        // resync. The bursts must not change it.
-        let synced_at = (tree_view.synced(), children_view.synced());
+        // On a view, `synced()` returns the zxid of the last resync.
+        let last_resync_zxids = (tree_view.synced(), children_view.synced());
 
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
         // Each of the two caches reads each changed node.
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
-        // A deletion event needs no read. But unlike the tree cache, the children cache guarantees
-        // that a node replaced in one transaction is never missing. So it sends one read, whose
-        // reply proves that all events of the transaction have arrived.
+        // The tree cache needs no read for a deletion. The children cache sends one in total,
+        // because it must not drop a child that the same transaction recreates. Replies and events
+        // arrive in order, so the reply proves that it has all events of the transaction.
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         // The remaining 1,000 children, and the root.
         assert_eq!(tree.snapshot().len(), 1_001);
         assert_eq!(children_cache.snapshot().len(), 1_000);
-        assert_eq!((tree.snapshot().synced(), children_cache.snapshot().synced()), synced_at, "neither was stale");
+        assert_eq!(
+            (tree.snapshot().synced(), children_cache.snapshot().synced()),
+            last_resync_zxids,
+            "a burst caused a resync"
+        );
     });
 }
 
-/// A cache that may not read its root must report `NoAuth` instead of an empty view, and recover by
-/// itself. The root is unreadable twice: before the first read, and after the caches have synced.
-/// Unlike `run`, `run_on_3_8_and_3_9` leaves on the periodic checks that notice the second time.
+/// A cache without read permission for its root must report `NoAuth` instead of an empty view, and
+/// recover by itself. The test revokes the permission before the first read, and again after the
+/// caches have synced.
 #[test]
 fn views_fail_until_they_may_read_their_root() {
     run_on_3_8_and_3_9(async |env| {
@@ -252,8 +258,11 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
                 .unwrap();
             let seen = [events.next().await.unwrap(), events.next().await.unwrap()];
 
-            assert!(seen.iter().any(|event| matches!(event, GroupEvent::Rejoined(one) if one.id == "1")), "{seen:?}");
-            assert!(seen.iter().any(|event| matches!(event, GroupEvent::Left(one) if one.id == "2")), "{seen:?}");
+            assert!(
+                seen.iter().any(|event| matches!(event, GroupEvent::Rejoined(member) if member.id == "1")),
+                "{seen:?}"
+            );
+            assert!(seen.iter().any(|event| matches!(event, GroupEvent::Left(member) if member.id == "2")), "{seen:?}");
         });
     }
 }
@@ -262,15 +271,16 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// one of its siblings. App by app, the writer creates `v2`, points to it, and deletes `v1`. So on
 /// the server, no pointer ever dangles.
 ///
-/// One could dangle in the cache. A new node may replace a deleted one, so the cache holds both
-/// changes back, and shows them in one step:
+/// The cache must preserve that, although it delays some changes. It holds back a removal until it
+/// has read the new nodes, which may replace the removed one, and then shows them all together. It
+/// shows data updates at once. That could go wrong as follows:
 ///
-/// * The removal of `/t/a/v1` waits, and the new `/t/b/v2` is held back with it.
-/// * `/t/b/current` changes to "v2". Data updates are shown at once.
+/// 1. The cache holds back the removal of `/t/a/v1`, together with the new `/t/b/v2`.
+/// 2. It shows that `/t/b/current` is now "v2", a node that the view still lacks.
 ///
-/// So that update must also make the cache show `/t/b/v2`.
+/// So the update in step 2 must also make the cache show `/t/b/v2`.
 #[test]
-fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
+fn a_fresh_view_never_shows_a_dangling_pointer() {
     run(async |env| {
         let apps = ["/t/a", "/t/b", "/t/c"];
         for app in apps {
@@ -302,14 +312,19 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
 /// normally waits at most 1 s. Giving up during an outage would leave the view with neither node.
 #[test]
 fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
+    #[derive(Debug, PartialEq)]
+    struct Shown {
+        old: bool,
+        new: bool,
+    }
     run(async |env| {
         env.other_client.create("/t/old", b"").parents().await.unwrap();
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
-        let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
-        // `/t/first` only delays the deletion until the cache has the event for `/t/new`: the cache
-        // handles changes in order, and must read `/t/first`. The removal then waits for the read
-        // of `/t/new`, which the server never answers.
+        let shown = || Shown { old: cache.get("/t/old").is_some(), new: cache.get("/t/new").is_some() };
+        // The cache must know of `/t/new` when it handles the deletion. It handles changes in
+        // order, so the read of `/t/first` holds it up until all three events have arrived. The
+        // removal then waits for the read of `/t/new`, which the server never answers.
         env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
         env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
         env.sleep_ms(100).await;
@@ -320,9 +335,9 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
             shown()
         });
 
-        assert_eq!(in_outage.await, [true, false]);
+        assert_eq!(in_outage.await, Shown { old: true, new: false });
         cache.synced().await.unwrap();
-        assert_eq!(shown(), [false, true]);
+        assert_eq!(shown(), Shown { old: false, new: true });
     });
 }
 
@@ -330,7 +345,7 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
 /// node once, although each causes two events. The children cache must never lack a child. It uses
 /// `other_client`, so that `count_reads` does not count its reads.
 #[test]
-fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() {
+fn replacing_a_tree_in_one_transaction_costs_one_read_per_node_and_hides_no_child() {
     run(async |env| {
         create_children(&env, 300, 1).await;
         let tree = TreeCache::new(&env.client, "/t").unwrap();
@@ -403,22 +418,21 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
         assert_eq!(watches_after(1_200, 1_000).await, 151);
         assert_eq!(watches_after(1, 60_000).await, 1);
         // The second time, it does so for 120 s. Check after 100 s and after 130 s.
-        assert_eq!(watches_after(1_200, 100_000).await, 151, "twice as long");
+        assert_eq!(watches_after(1_200, 100_000).await, 151, "the second fallback should last 120 s");
         assert_eq!(watches_after(1, 30_000).await, 1);
     });
 }
 
-/// An ACL change causes no event, so caches poll their nodes, beginning with the root. A client
-/// checks one node every few seconds, so a round over 200 children takes many minutes. Only an
-/// unreadable root makes a view stale, and a denied child prompts an early check of the root.
+/// The periodic checks visit one node every few seconds, beginning with the root, so a round over
+/// 200 children takes many minutes. A view becomes stale if its root is unreadable, but not if only
+/// a child is. To notice that in time, a cache checks the root early when it is denied a child.
 #[test]
-fn a_view_that_is_denied_a_child_checks_its_root() {
+fn an_unreadable_child_makes_a_cache_check_its_root_early() {
     run_on_3_8_and_3_9(async |env| {
         create_children(env, 200, 1).await;
         let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         // Let the periodic checks of both caches get past the root, and start on the children.
-        // `run_on_3_8_and_3_9` leaves those checks on, unlike `run`.
         env.sleep_ms(30_000).await;
         assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 

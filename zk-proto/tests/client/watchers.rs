@@ -58,7 +58,7 @@ fn a_one_shot_watch_delivers_one_event_also_after_a_cancelled_wait() {
     assert_eq!(expect_ready(watcher.next()), None);
     drop(watcher);
     server.run_until_idle();
-    assert!(server.requests.is_empty(), "a watch that has fired is not removed: {:?}", server.requests);
+    assert!(server.requests.is_empty(), "a fired watch should need no `removeWatches`: {:?}", server.requests);
 }
 
 #[test]

@@ -15,14 +15,15 @@
 //!
 //! # Timing
 //!
-//! * By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
-//!   With an explicit `recheck_interval`, it checks up to 32 nodes per interval.
-//! * Recipes take turns to check a node. Each lock has its own turn, and all caches share one.
-//! * A recipe pauses for up to half an interval before it asks for a check. Bounds allow one more
-//!   interval for that.
-//! * So if a node is checked every `n` turns, a change is found within `n + 1` intervals.
-//!   `MAX_DETECTION_MS` is that bound for four nodes. Tests in which a request is refused allow
-//!   twice as long, for the retry.
+//! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
+//! Its recipes take turns: each lock has its own turn, and all caches share one. For example, with
+//! two locks and any number of caches, each lock is checked every three intervals.
+//!
+//! A recipe also pauses for up to half an interval before it queues for its turn. So if a node is
+//! checked every `n` turns, the tests allow `n + 1` intervals to detect a change.
+//!
+//! * `MAX_DETECTION_MS` is that bound for `n` = 4. Tests in which a request is refused allow twice
+//!   as long, for the retry.
 //! * `DELIVERY_MS` is long enough for requests and events to arrive, and far below an interval.
 
 use crate::{
@@ -64,7 +65,8 @@ fn a_worker_takes_an_item_that_was_put_while_hidden() {
 #[test]
 fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
     run_on_3_8_and_3_9(async |env| {
-        let [consumer, producer] = [&env.client, &env.other_client].map(|one| PriorityQueue::new(one, "/a").unwrap());
+        let [consumer, producer] =
+            [&env.client, &env.other_client].map(|client| PriorityQueue::new(client, "/a").unwrap());
         // Above 100 items, a consumer caches the child list, and relies on events to update it. The
         // first takes fill that cache.
         for _ in 0..200 {
@@ -101,7 +103,7 @@ async fn wait_at_barrier(env: &TestEnv) -> impl Future<Output = Result<(), Optio
 }
 
 #[test]
-fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
+fn a_wait_fails_only_after_two_denied_checks_in_a_row() {
     // Since 3.8.4 and 3.9.2, a server checks the ACL for `exists`, and so denies the check itself.
     run_on(Version::V3_9, default_builder(), async |env| {
         let mut wait = wait_at_barrier(env).await;
@@ -118,7 +120,8 @@ fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
         // The successful checks have reset the count. It now takes two denials in a row.
         env.hide_by_acl("/a").await;
 
-        assert_eq!(env.timeout_ms(2 * MAX_DETECTION_MS, wait).await, Some(Err(Some(ErrorCode::NoAuth))));
+        let result = env.timeout_ms(2 * MAX_DETECTION_MS, wait).await.expect("the wait should end");
+        assert_eq!(result, Err(Some(ErrorCode::NoAuth)));
     });
 }
 
@@ -152,7 +155,7 @@ fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
 }
 
 #[test]
-fn a_throttled_check_is_made_again() {
+fn a_throttled_check_is_retried() {
     run_on_3_8_and_3_9(async |env| {
         let wait = wait_at_barrier(env).await;
 
@@ -241,7 +244,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
         let cache = ChildrenCache::new(&env.client, "/app").unwrap();
         cache.synced().await.unwrap();
 
-        // The last one in the order of names.
+        // The cache checks children in lexicographic order, in which "99" comes last.
         env.change_without_events(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
         // The bound of `n + 1` intervals, for `/app` and its 199 children.
         env.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
@@ -301,7 +304,7 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
 ///
 /// `syncs` is the expected number of `sync` requests in that time. Any other request fails the
 /// test, except for pings, which `env.requests()` does not include.
-async fn count_checks(millis: u64, syncs: u64, env: &TestEnv) -> u64 {
+async fn count_checks(env: &TestEnv, millis: u64, syncs: u64) -> u64 {
     env.sleep_ms(DELIVERY_MS).await;
     let before = env.requests().len();
     env.sleep_ms(millis).await;
@@ -338,14 +341,14 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
         syncs: u64,
         max_checks_and_pings: u64,
     }
-    // All counts are per session timeout:
+    // The test measures for `PERIODS` session timeouts. All counts are per session timeout:
     //
     // * A client with locks sends 8 syncs, to verify that its server still reaches the leader.
     // * A client without recipes sends 4 pings. Checks keep the session alive, and so replace them.
-    // * A client sends at most 6 checks, one per interval. A single lock sends at most 5: it pauses
-    //   before each check, and no other recipe checks meanwhile.
+    // * A client sends at most 6 checks, one per interval. With a single lock it sends at most 5,
+    //   because no other recipe uses the time in which that lock pauses.
     const PINGS_WITHOUT_RECIPES: u64 = 4;
-    const TIMEOUTS: u64 = 20;
+    const PERIODS: u64 = 20;
     let cases = [
         Case { timeout_secs: 10, locks: 1, has_caches: false, syncs: 8, max_checks_and_pings: 5 },
         Case { timeout_secs: 10, locks: 0, has_caches: true, syncs: 0, max_checks_and_pings: 6 },
@@ -360,12 +363,12 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
             let _guards = hold_locks(env, locks).await;
             let pings_before = env.client.metrics().heartbeats.count();
 
-            let checks = count_checks(TIMEOUTS * timeout_secs * 1_000, TIMEOUTS * syncs, env).await;
+            let checks = count_checks(env, PERIODS * timeout_secs * 1_000, PERIODS * syncs).await;
 
             let pings = env.client.metrics().heartbeats.count() - pings_before;
             // Checks replace pings, so they must be at least as frequent as pings would be.
-            assert!(checks >= TIMEOUTS * PINGS_WITHOUT_RECIPES, "{checks} checks");
-            assert!(checks + pings <= TIMEOUTS * max_checks_and_pings, "{checks} checks, {pings} pings");
+            assert!(checks >= PERIODS * PINGS_WITHOUT_RECIPES, "{checks} checks");
+            assert!(checks + pings <= PERIODS * max_checks_and_pings, "{checks} checks, {pings} pings");
         });
     }
 }
@@ -411,10 +414,11 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
-    // An explicit `recheck_interval` allows 32 checks per interval. (The default rate is lower, to
-    // keep idle clients cheap.) In 10 s, an interval of 8 s thus allows 40 checks. Zero is raised
-    // to 100 ms, which allows 3,200. These are upper limits, so the ranges leave some slack below
-    // them. `None` turns the checks off.
+    // Unlike the default, an explicit `recheck_interval` allows up to 32 checks per interval. The
+    // ranges leave some slack below these limits for 10 s:
+    // * `None` turns the checks off.
+    // * 8 s allows 32 × 10 / 8 = 40.
+    // * Zero is raised to 100 ms, which allows 32 × 100 = 3,200.
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),
@@ -427,7 +431,7 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
             env.sleep_ms(8_000).await;
 
             let syncs = 0;
-            let checks = count_checks(10_000, syncs, env).await;
+            let checks = count_checks(env, 10_000, syncs).await;
 
             assert!(expected.contains(&checks), "{checks} with {interval:?}");
         });
