@@ -1,7 +1,8 @@
 //! A `KeptNode` stays correct with *late writes*: a stalled server holds a request, the client
 //! reconnects and continues, and only then is the request applied.
 //!
-//! The [parent module](super) gives the timeline of a stall.
+//! `with_late_write(env, op, work)` runs `work`, and delays its first `op` request by 10 s. The
+//! client reconnects after 2 s. See the [parent module](super) for the full timeline.
 
 use super::{let_task_start, with_late_write};
 use crate::prelude::*;
@@ -18,8 +19,8 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
                 let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(mode).keep();
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
-                // Reset the sequence counter, so that a late sequential create would get the name
-                // of the node that was just removed. The cleanup must not spare that name.
+                // Recreating the parent resets its sequence counter, so a late sequential create
+                // reuses the name of the removed node. The client must delete that name again.
                 env.other_client.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
@@ -29,8 +30,8 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     }
 }
 
-/// `remove` leaves the node in place during the stall. So the successor can create its node only
-/// after the late delete has arrived.
+/// If `remove` resent its delete, another client could recreate the node, and the late delete would
+/// remove that successor. So `remove` waits, and the old node stays until the late delete arrives.
 #[test]
 fn a_late_removal_of_a_kept_node_spares_its_successor() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
@@ -73,8 +74,9 @@ fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused
     }
 }
 
-/// The resent create fails on the other client's node. That node is deleted, and then the late
-/// create succeeds. Its node belongs to our session, so `OnForeign::Fail` no longer applies.
+/// With `OnForeign::Fail`, a `KeptNode` reports an error if another session owns its path, as
+/// happens to the resent create here. The other client then deletes its node, and the late create
+/// succeeds. The `KeptNode` must recognize the new node as its own.
 #[test]
 fn a_kept_node_adopts_its_late_create_after_a_conflict() {
     run_with_short_session(async |env| {

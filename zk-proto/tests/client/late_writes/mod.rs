@@ -62,7 +62,7 @@ async fn hand_over(env: &TestEnv, held: LockGuard) -> LockGuard {
 /// `release` waits out the stall instead of resending its delete. So the late delete removes our
 /// own node, before the name is reused.
 #[test]
-fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
+fn a_late_release_does_not_delete_the_next_holders_node() {
     run_with_short_session(async |env| {
         let held = prefixed_lock(&env.client).acquire().await.unwrap();
 
@@ -146,8 +146,8 @@ fn a_late_nack_leaves_the_next_claim_alone() {
     });
 }
 
-/// A late create would undo the next `remove`, and a late delete the next `set`. So each of our
-/// calls returns only after the stall, and the other client's change comes last.
+/// `set` creates the barrier's node, and `remove` deletes it. Our late create could undo their
+/// `remove`, and our late delete their `set`. To prevent that, our calls wait out the stall.
 #[test]
 fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
     run_with_short_session(async |env| {
@@ -170,10 +170,9 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
     });
 }
 
-/// The create of our member's node stalls, and the member enters with a resent create. If it then
-/// left at once, the late create would bring its node back, and `theirs` could enter the next round
-/// without a partner. So the member keeps its node until the stall is over, which makes the late
-/// create fail.
+/// Our create stalls, so we enter the barrier with a resent create. If leaving deleted our node at
+/// once, the late create would bring it back. `theirs` would count that node as a partner, and pass
+/// the next round alone. So our node must stay until the late create has failed on it.
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
     for drops_guard in [false, true] {
@@ -197,7 +196,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 let first_round_end = env.zxid();
                 // Wait until the stalled create of our member node arrives.
                 env.other_client.sleep_until(stall_end).await.unwrap();
-                // Otherwise `theirs` would join the first round.
+                // While nodes of the first round remain, `theirs` would join that round.
                 wait_until_members_are_gone(&env, first_round_end).await;
                 theirs.enter_timeout(SECOND).await.unwrap()
             })
@@ -209,8 +208,9 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
     }
 }
 
-/// An ack deletes the item and the worker's claim in one transaction. Without the item, the late
-/// transaction must fail too. So the result is certain: `Gone`, and not `Unknown`.
+/// An ack deletes the item and the worker's claim in one transaction. Here, another client has
+/// already deleted the item, so the stalled ack will fail whenever it arrives. `ack` can therefore
+/// report `Gone` instead of `Unknown`.
 #[test]
 fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
     run_with_short_session(async |env| {
@@ -244,9 +244,12 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
     }
 }
 
-/// An exactly-once update creates a *marker* node below `/x-ops`, in one transaction with its
-/// write. If that transaction stalls, the client creates the marker itself before it retries. The
-/// late transaction then fails with `NodeExists`, although `/x` is free again.
+/// An exactly-once update sends its write in one transaction with the create of a *marker* node
+/// below `/x-ops`. If the transaction stalls, the client blocks it by creating that marker
+/// separately, and then retries the update.
+///
+/// Here the retry creates `/x`, and another client deletes it. The late transaction must fail on
+/// the existing marker, instead of creating `/x` again.
 #[test]
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
     for has_marker_parent in [false, true] {
@@ -307,15 +310,15 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
         // Returns the outcome, and the node's version after the late write has arrived.
-        let change = async |change: Change| {
+        let stalled_update = async |change: Change| {
             let outcome = with_late_write(&env, OpCode::Multi, update(&env.client, "/x", |_| change.clone())).await;
             (outcome.unwrap().map(drop), env.other_client.exists("/x").await.unwrap().map(|stat| stat.version))
         };
 
         // A create, a `setData` and a delete. Each is applied exactly once.
-        assert_eq!(change(Change::set("new")).await, (Outcome::Unknown, Some(0)));
-        assert_eq!(change(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
-        assert_eq!(change(Change::Delete).await, (Outcome::Unknown, None));
+        assert_eq!(stalled_update(Change::set("new")).await, (Outcome::Unknown, Some(0)));
+        assert_eq!(stalled_update(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
+        assert_eq!(stalled_update(Change::Delete).await, (Outcome::Unknown, None));
     });
 }
 
@@ -375,7 +378,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         client.create("/d", b"").await.unwrap();
         let barrier = Barrier::new(client, "/b").unwrap();
         let double = DoubleBarrier::new(client, "/d", 1).unwrap();
-        // This only prepares `remove`.
+        // Gives `barrier.remove()` a node to delete.
         barrier.set().await.unwrap();
         // Each call, with the operation whose reply it loses. A call starts only when the loop
         // awaits it.
@@ -421,9 +424,11 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     // The first join creates `/g/me`, and the server stalls before it replies. The join is
-    // cancelled, so the client deletes the node after the reconnect. Because of the stall, it also
-    // keeps looking for a late create. That cleanup must spare the `/g/me` that the client creates
-    // next, with `create` or a second `join`.
+    // cancelled, so the client deletes the node after the reconnect.
+    //
+    // The client keeps checking `/g/me`, in case the stalled create is yet to arrive. Meanwhile,
+    // the program creates `/g/me` again, with `create` or a second `join`. The client must not
+    // mistake this node for the late one and delete it.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();
@@ -433,7 +438,7 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
             // Cancel after the create was sent, and before the reconnect at 2 s.
             env.sleep_ms(100).await;
             drop(cancelled_join);
-            let _next = (!is_plain_create).then(join);
+            let _second_join = (!is_plain_create).then(join);
             // At 8 s, the first node is deleted, but the client still expects late writes.
             env.sleep_ms(8_000).await;
             if is_plain_create {

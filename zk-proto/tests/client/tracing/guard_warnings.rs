@@ -1,9 +1,9 @@
 //! Warnings about two misuses of lock guards:
 //!
 //! * After a disconnect, a program acquires a lock again but keeps the old guard, so it waits for
-//!   itself. The warning calls a guard that has been through a disconnect "doubted".
-//! * Work continues after its guard is lost, or a leader's term has ended, because it blocks or is
-//!   not polled. The program has a grace period of 1 s to drop the work.
+//!   itself. In the warning, a "once doubted" guard is one that has survived a disconnect.
+//! * Work passed to `run` or `lead` outlives the lock or the leader's term, because the work blocks
+//!   or its future is not polled. The warning comes after a grace period of 1 s.
 //!
 //! Tests run in virtual time. Faults affect only `env.client`, whose chroot `/app` shows in logs.
 
@@ -48,7 +48,7 @@ fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T)
 }
 
 #[test]
-fn an_acquire_warns_once_after_a_session_timeout_behind_a_doubted_guard_of_its_client() {
+fn an_acquire_blocked_by_its_clients_old_guard_warns_once_after_a_session_timeout() {
     assert_warns_of_own_guard("/app/a", async |client| Lock::new(client, "/a").unwrap().acquire().await.unwrap());
     assert_warns_of_own_guard("/app/a", async |client| RwLock::new(client, "/a").unwrap().write().await.unwrap());
     assert_warns_of_own_guard("/app/a", async |client| {
@@ -67,10 +67,11 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
         let held = lock.acquire().await.unwrap();
         let waiting = env.spawn(async move { lock.acquire().await.unwrap() });
         env.sleep_ms(5 * SESSION_MILLIS).await;
-        assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "tasks may share a lock");
+        assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "waiting behind a healthy guard is normal");
 
-        // The guard is presumed lost, but the session survives. The program has not learned of the
-        // loss from the guard and may still be working, so the client keeps the node.
+        // The outage lasts until the client presumes the session lost, but the session survives.
+        // The program never checks `held` and may still be working under the lock. So the client
+        // keeps the lock node, and `waiting` stays blocked.
         let mut states = env.client.states();
         env.while_disconnected(async { while states.next().await != Some(State::PresumedLost) {} }).await;
         env.sleep_ms(2 * SESSION_MILLIS).await;
@@ -150,7 +151,8 @@ fn work_that_outlives_its_guard_is_traced() {
             let locks = MultiLock::new(&env.client, ["/b", "/c"]).unwrap().acquire().await.unwrap();
             let mut running = Box::pin(lock.run(locks.run(std::future::pending::<()>())));
             assert!(poll_once(&mut running).await.is_none());
-            // Other work that has ended does not hide the work that continues.
+            // A second `run` on the same guard finishes. That must not suppress the warning for
+            // `running`.
             lock.run(env.sleep_ms(1)).await.unwrap();
 
             // Deleting their nodes loses `/a` and `/c`. `/b` stays held, and must log no warning.

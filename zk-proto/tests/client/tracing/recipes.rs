@@ -49,7 +49,7 @@ fn a_deliberate_release_is_not_traced_as_a_loss() {
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
         let released = lock("/a").await;
         let dropped = lock("/b").await;
-        let _closed = lock("/c").await;
+        let _held_until_close = lock("/c").await;
         let several = MultiLock::new(client, ["/d", "/e"]).unwrap().acquire().await.unwrap();
         let writer = RwLock::new(client, "/f").unwrap().write().await.unwrap();
         let lease = Semaphore::new(client, "/g", 1).unwrap().acquire().await.unwrap();
@@ -198,7 +198,8 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
         ];
         assert_eq!(recorder.take(), expected);
 
-        // A candidate cannot create `/app/a` either. It must log only its own kind of warning.
+        // A candidate cannot create `/app/a` either. It must warn with "candidate refused" only,
+        // and not also with "request refused".
         let _candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         let notices = recorder.take_above_debug(&env).await;
         let refused = r#"WARN candidate refused path="/app/a" error=permission missing"#;
@@ -214,7 +215,8 @@ fn a_rejected_value_is_traced_once_and_without_its_data() {
         let _releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap().follow().unwrap();
 
         for path in ["/app/value", "/app/map/key", "/app/releases/current"] {
-            // This stands for a secret. It is neither a valid count nor a pointer to a release.
+            // "swordfish" must not appear in the log. All three recipes reject it: `Count` cannot
+            // decode it as a number, and it names no release.
             env.other_client.create(path, b"swordfish").parents().await.unwrap();
             // Neither the passing of time nor a reconnect may repeat the warning.
             env.sleep_ms(60_000).await;

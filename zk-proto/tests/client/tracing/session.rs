@@ -37,7 +37,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
         );
 
-        // 1.5 s is above the threshold for a slow reply, which is logged without its path or data.
+        // A reply is slow after 1 s. The warning must contain neither its path nor its data.
         let mut read = server.start(client.get_data("/secret/path"));
         server.now = server.now + Duration::from_millis(1_500);
         server.answer(&data_reply("secret data"));
@@ -51,7 +51,8 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         drop(refused);
         assert_eq!(recorder.take(), [""; 0], "an ordinary error reply is not logged");
 
-        // Every request has a span, even if it is dropped or lost.
+        // Every request has a span, even if it is dropped or lost. The recorder appends "closed"
+        // when a span ends.
         drop(client.exists("/secret/path").send());
         let mut sent = server.start(client.delete("/secret/path").send());
         server.disconnect();
@@ -123,15 +124,15 @@ fn too_many_ephemeral_nodes_are_traced_once() {
         let (mut server, client) = ScriptedServer::connected();
         recorder.take();
 
-        // The number of warnings after each create. Ending a session with 1 MiB of ephemeral paths
-        // can break the ensemble, so the client warns well before that: here, at 600 kB.
-        for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
+        // Ending a session with 1 MiB of ephemeral paths can break the ensemble, so the client
+        // warns well before that. Each path here has 200 kB, and the third crosses the threshold.
+        for (number, expected_warnings) in [0, 0, 1, 0].into_iter().enumerate() {
             let path = format!("/{number}{}", "x".repeat(200_000));
             let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
             server.call(client.create(&path, b"").ephemeral(), &reply).unwrap();
 
             let traced = recorder.take();
-            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert_eq!(traced.len(), expected_warnings, "{traced:?}");
             assert!(traced.iter().all(|line| line.starts_with("WARN too many ephemeral nodes")), "{traced:?}");
         }
         // Each path has 200,002 bytes and a 4-byte length.
@@ -146,22 +147,23 @@ fn a_node_above_the_small_node_limit_is_traced_once() {
         let client = client.with_small_nodes(10);
         recorder.take();
 
-        // The node's size, and the number of warnings. The client expects at most 10 bytes.
-        for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
+        // `with_small_nodes(10)` promises nodes of at most 10 bytes. Only the first larger one
+        // warns.
+        for (node_bytes, expected_warnings) in [(10, 0), (11, 1), (11, 0)] {
             let mut read = server.start(client.get_data("/a"));
-            let data = Some(vec![0; bytes].into());
+            let data = Some(vec![0; node_bytes].into());
             server.answer(&zk_proto::record::GetDataResponse { data, stat: Stat::default() });
             read.result().unwrap();
 
             let traced = recorder.take();
-            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert_eq!(traced.len(), expected_warnings, "{traced:?}");
             assert!(traced.iter().all(|line| line.starts_with("WARN a node is larger than promised")), "{traced:?}");
         }
     });
 }
 
 #[test]
-fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
+fn a_loss_is_traced_with_its_cause_but_a_deliberate_move_logs_no_warning() {
     with_recorder(Recorder::default(), |recorder| {
         let (mut server, client) = ScriptedServer::connected();
         recorder.take();
@@ -173,7 +175,7 @@ fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
         assert!(reported.iter().all(|line| line.starts_with("INFO") && !line.contains("loss")), "{reported:?}");
 
         // A broken connection is logged with the transport's error.
-        let Wants::Link { id, .. } = server.driver.wants() else { panic!("it is connected") };
+        let Wants::Link { id, .. } = server.driver.wants() else { panic!("expected `Wants::Link`") };
         server.driver.handle_failure(id, &"Connection reset by peer", server.now);
         assert!(recorder.take()[0].ends_with(r#"error="Connection reset by peer""#));
 
@@ -235,7 +237,7 @@ fn a_changed_session_timeout_is_traced_once() {
 }
 
 #[test]
-fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
+fn a_timeout_that_was_rounded_or_comes_from_a_ticket_logs_no_warning() {
     with_recorder(Recorder::default(), |recorder| {
         let builder = |timeout| Builder::from_config(config()).session_timeout(timeout);
         // The handshake carries whole milliseconds, so the client itself drops the microsecond.
@@ -243,8 +245,8 @@ fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
         server.connect(SESSION);
 
         // A second client resumes the session from a ticket, as another process would. It asks for
-        // 18 s and is granted 18 s, but a resumed session keeps the ticket's shorter 9 s. The
-        // server has not caused that difference.
+        // 18 s, but keeps the ticket's shorter 9 s. The server grants the full 18 s, so the client
+        // must not warn that the server has changed the timeout.
         let (mut server, _successor) =
             ScriptedServer::with_builder(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
         server.dial();

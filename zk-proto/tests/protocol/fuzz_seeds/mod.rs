@@ -1,10 +1,9 @@
 //! Runs the fuzz targets without a fuzzer: on their corpora, on mutations, and on random input.
 //!
-//! `fuzz/checks/seeds.rs` generates most seeds. Only the others are committed, such as
-//! `regression-….seed` for an input that once caused a crash.
+//! A *seed* is one input of a corpus. `fuzz/checks/seeds.rs` generates most seeds at run time. The
+//! rest are files in the repository, such as `regression-….seed` for an input that caused a crash.
 //!
-//! A *seed* is one input of a corpus. `sized(a, b)` is `a` in a quick test run, and `b` if
-//! `ZK_TEST_FULL` is set.
+//! `sized(a, b)` is `a` in a quick test run, and `b` if `ZK_TEST_FULL` is set.
 
 use std::{
     collections::BTreeMap,
@@ -70,9 +69,10 @@ fn every_seed_passes_its_target() {
 
 #[test]
 fn mutated_seeds_pass_their_target() {
-    // Another value gives other mutations.
-    let rng_seed = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
-    println!("the changes are those of ZK_TEST_ROTATION={rng_seed}");
+    // Set `ZK_TEST_ROTATION` to try different mutations.
+    let rng_seed =
+        env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("ZK_TEST_ROTATION is a number"));
+    println!("to reproduce these mutations, set ZK_TEST_ROTATION={rng_seed}");
     for (target, check) in TARGETS {
         let seeds: Vec<_> = corpus(target).into_values().collect();
         let mut rng = Rng::new(rng_seed);
@@ -112,7 +112,8 @@ fn every_target_is_replayed() {
 fn every_record_is_fuzzed() {
     for record in RECORDS {
         assert!(CLIENT.contains(&record.name) || SERVER.contains(&record.name), "{} is not decoded", record.name);
-        // A `Pre34` record is a connect record without the `readOnly` flag of ZooKeeper 3.4.
+        // `Pre34` names a connect record without the `readOnly` flag of ZooKeeper 3.4. It has the
+        // same Rust type as the newer record, so it needs no round-trip check of its own.
         let is_alias = record.name.ends_with("Pre34");
         let has_roundtrip = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
         assert!(has_roundtrip || is_alias, "{} has no round-trip check", record.name);

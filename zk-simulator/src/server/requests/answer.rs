@@ -31,13 +31,13 @@ pub(crate) enum ReplyBody<'a> {
     /// A failed result of a multi that has its error in the header only, as in ClickHouse Keeper's
     /// `multiRead`.
     BareError(ErrorCode),
-    /// The results of a multi, and its end.
+    /// The results of a multi, each with the opcode for its header.
     Multi(Vec<(OpCode, ReplyBody<'a>)>),
 }
 
 impl ReplyBody<'_> {
-    /// Roughly estimates the encoded length of one `multiRead` result, so that the server can give
-    /// up on a huge reply. The estimate is at least a tenth of the real length.
+    /// Estimates the encoded length of one `multiRead` result. The estimate may be as low as a
+    /// tenth of the real length, which is enough for the server to give up on a huge reply.
     pub(crate) fn estimated_len(&self) -> usize {
         match self {
             // 72 bytes for the data's length field and the `Stat`.
@@ -98,7 +98,7 @@ impl ReplyBody<'_> {
         }
     }
 
-    /// Writes the answer as one of the results of a multi.
+    /// Writes this body as one of the results of a multi.
     fn encode_result(&self, op: OpCode, out: &mut Encoder<'_>) {
         let err = if let Self::Error(error) | Self::BareError(error) = self { *error } else { ErrorCode::Ok };
         out.put(&MultiHeader { op, done: false, err });

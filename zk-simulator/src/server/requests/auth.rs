@@ -40,8 +40,8 @@ impl Server {
         self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &ReplyBody::Empty);
     }
 
-    /// Returns whether a connection has authenticated by one of the schemes that the server
-    /// requires.
+    /// Returns whether the server requires no authentication, or the connection has an identity in
+    /// one of the required schemes.
     pub(super) fn is_authenticated(&self, slot: ConnectionSlot) -> bool {
         let required = &self.options.required_auth;
         if required.is_empty() {

@@ -87,6 +87,7 @@ impl Server {
             identities: &connection.identities,
             shuffle: &mut self.shuffle,
         };
+        // `read` returns `None` only for an operation that is not a read.
         let Some(ReadOutcome { err, answer, watch }) = reader.read(op, body) else { return };
         if let Some((list, path)) = watch {
             self.watches.add(list, &path, slot, WatchMode::OneShot);
@@ -95,7 +96,8 @@ impl Server {
         if err == ErrorCode::SystemError {
             return self.drop_connection(slot);
         }
-        // The rest mirrors `Server::reply`, which cannot be called while `answer` borrows the tree.
+        // The rest duplicates `Server::reply`, which needs `&mut self` while `answer` borrows the
+        // tree. ClickHouse Keeper disconnects instead of answering a malformed request.
         if err == ErrorCode::MarshallingError && self.options.version.is_keeper() {
             return self.close_connection(slot);
         }

@@ -124,7 +124,7 @@ impl Server {
         self.faults.throttled.push(op);
     }
 
-    /// Lets a server of an ensemble throttle a share of all requests until some time.
+    /// Makes a server of an ensemble throttle `percent` % of its requests at random, up to `until`.
     pub(crate) fn overload(&mut self, percent: usize, until: Instant, rng: Rng) {
         self.faults.overload = Some(Overload { percent, until, rng });
     }
@@ -142,18 +142,18 @@ mod tests {
         let mut harness = Harness::new();
         let connection = harness.connect();
         let nodes = [(OpCode::CreateContainer, "/a"), (OpCode::Create, "/b"), (OpCode::Create2, "/c")];
-        // No create may trigger this fault for another operation.
+        // The first fault is a control: it is for `SetData`, so no create may trigger it.
         harness.server.cut_after(OpCode::SetData);
         harness.server.cut_after(OpCode::Create2);
 
-        // The `Create2` fault hits the first create, so no request is answered.
+        // A `Create2` fault matches any kind of create, so it hits `/a`, and nothing is answered.
         assert!(harness.pipeline_creates(connection, &nodes).is_empty());
 
         assert!(harness.wants_close(connection));
         assert!(harness.server.node("/a").is_some() && harness.server.node("/b").is_none());
         // The fault is used up: on a new connection, both requests (xids 1 and 2) are answered.
         let connection = harness.connect();
-        assert_eq!(harness.pipeline_creates(connection, &nodes[1..]), [1, 2], "once for each call");
+        assert_eq!(harness.pipeline_creates(connection, &nodes[1..]), [1, 2], "the fault fires only once");
     }
 
     #[test]

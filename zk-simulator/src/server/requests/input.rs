@@ -74,8 +74,8 @@ impl Server {
             self.refuse(slot, xid, op, NO_ZXID, ErrorCode::SessionClosedRequireSaslAuth);
             return self.close_connection(slot);
         }
-        // A follower of current ClickHouse Keeper answers reads without reporting the session to
-        // the leader, so reads do not keep it alive. `Keeper26` imitates that in every role.
+        // In current ClickHouse Keeper, reads on a follower do not keep a session alive, because
+        // the leader never hears of them. `Keeper26` behaves so even as a leader or single server.
         let is_keeper_read = self.options.version == Version::Keeper26 && op != OpCode::Ping && !is_write_or_sync(op);
         if !is_keeper_read {
             self.extend_session(session, timeout_ms);
@@ -113,9 +113,10 @@ impl Server {
         self.expire(session);
     }
 
-    /// Refuses an unknown operation as real servers do: they answer while they decode it, ahead of
-    /// pending replies, which are lost. `take_input` then sees `has_sent_unknown_op`, and closes
-    /// the connection with `serve_one_more_and_close`.
+    /// Refuses an unknown operation, and discards the unsent replies to earlier requests.
+    ///
+    /// A real server sends this refusal ahead of pending replies and then disconnects, so those
+    /// replies are lost. Here, `take_input` disconnects when it sees `has_sent_unknown_op`.
     fn refuse_unknown(&mut self, slot: ConnectionSlot, xid: i32, op: OpCode) {
         if let Some(connection) = self.connections.get_mut(slot) {
             // A second unknown operation must not erase the reply to the first.

@@ -1,10 +1,14 @@
 //! Requests of connections that have a session: from the bytes of a client to the reply.
 //!
-//! Begin with `input`. It splits the bytes into requests and refuses those that the server must not
-//! or cannot carry out; `operations` says which ones each release supports. `dispatch` carries out
-//! the others: `reads`, [`writes`](super::writes), and requests about [`watches`](super::watches).
-//! `replies` sends the result, an `answer` with a header, unless a test has asked for one
-//! of the `faults`. `auth` and `sasl` authenticate clients.
+//! A request passes through three modules:
+//!
+//! * `input` splits the bytes into requests, and refuses those that are forbidden or unsupported.
+//! * `dispatch` routes the rest to `reads`, [`writes`](super::writes) or
+//!   [`watches`](super::watches).
+//! * `replies` queues the reply, whose body `answer` encodes.
+//!
+//! `operations` lists what each release supports, `faults` holds the faults that tests inject, and
+//! `auth` and `sasl` authenticate clients.
 //!
 //! A server that is part of an ensemble may keep a request waiting between `input` and `dispatch`:
 //! see `replica.rs`.

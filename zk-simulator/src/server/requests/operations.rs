@@ -26,7 +26,8 @@ impl Options {
             // This is about a `check` on its own. Every release supports it inside a multi.
             OpCode::Check => version < Version::V3_9 || version.is_keeper(),
             OpCode::AddWatch | OpCode::SetWatches2 => self.persistent_watches && version >= Version::V3_8,
-            // Internal, and not imitated. Real servers apply it or reply `BadArguments`.
+            // Meant for the server's own use. If a client sends it, real servers apply it or reply
+            // `BadArguments`, which this server does not imitate.
             OpCode::DeleteContainer => false,
             // A server that supports auth or SASL handles those packets before it calls this
             // function, so only unsupported ones get here. The other codes are not requests.

@@ -33,20 +33,21 @@ use crate::server::{
     writes::multi::is_sub_operation,
 };
 
+/// Carries out reads for one connection. Replies borrow only from the tree (`'a`).
 pub(crate) struct Reader<'a, 'b> {
     pub(crate) tree: &'a Tree,
     pub(crate) options: &'b Options,
     /// The client's session, if the server has it. Only `getEphemerals` needs it.
     pub(crate) session: Option<&'b Session>,
     pub(crate) identities: &'b [Identity],
-    /// Orders the lists in replies, for which real servers promise no order.
+    /// Shuffles the lists in replies, for which real servers promise no order.
     pub(crate) shuffle: &'b mut Shuffle,
 }
 
 pub(crate) struct ReadOutcome<'a> {
     pub(crate) err: ErrorCode,
     pub(crate) answer: ReplyBody<'a>,
-    /// The watch to set, whether the read succeeded or not.
+    /// The kind and path of the watch to set. `exists` can set one despite a `NoNode` error.
     pub(crate) watch: Option<(WatchList, String)>,
 }
 
@@ -172,7 +173,6 @@ impl<'a> Reader<'a, '_> {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
         };
-        // A request of only writes passes here, and fails at its first entry in the loop.
         if !is_well_formed(&request) {
             return Err(ErrorCode::MarshallingError).into();
         }
@@ -183,6 +183,7 @@ impl<'a> Reader<'a, '_> {
             let (path, op) = match &entry.body {
                 MultiOp::GetData(GetDataRequest { path: Some(path), .. }) => (path, OpCode::GetData),
                 MultiOp::GetChildren(GetChildrenRequest { path: Some(path), .. }) => (path, OpCode::GetChildren),
+                // A null path, or a write: `is_well_formed` accepts a request of only writes.
                 _ => {
                     err = ErrorCode::MarshallingError;
                     break;

@@ -66,6 +66,7 @@ impl Server {
         }
         match self.evaluate(slot, &token) {
             Some(answer) => self.send_token(slot, xid, ErrorCode::Ok, Some(answer)),
+            // 3.4 refuses a token by disconnecting without a reply.
             None if self.options.version < Version::V3_5 => self.close_connection(slot),
             None => {
                 let is_required = self.options.required_auth.iter().any(|scheme| scheme == "sasl");
@@ -125,7 +126,7 @@ impl Users {
         } else {
             name.iter().map(|byte| char::from(*byte)).collect()
         };
-        let as_expected = value("realm")? == REALM.as_bytes()
+        let matches_challenge = value("realm")? == REALM.as_bytes()
             && value("nonce")? == nonce.as_bytes()
             && value("nc")? == b"00000001"
             && value("digest-uri")? == URI.as_bytes()
@@ -139,7 +140,7 @@ impl Users {
             nonce_count: b"00000001",
             uri: URI.as_bytes(),
         };
-        let is_valid = as_expected && value("response")? == proof.response();
+        let is_valid = matches_challenge && value("response")? == proof.response();
         is_valid.then(|| (user, proof.rspauth()))
     }
 }
@@ -186,7 +187,7 @@ mod tests {
         // This server requires SASL, and now serves the connection.
         assert_eq!(harness.call_without_body(connection, OpCode::Ping).header.err, ErrorCode::Ok);
         let again = harness.call(connection, OpCode::Sasl, &token(mechanism("secret").step(None)));
-        assert_eq!(again.header.err, ErrorCode::SessionClosedRequireSaslAuth, "once for each connection");
+        assert_eq!(again.header.err, ErrorCode::SessionClosedRequireSaslAuth, "a second login is refused");
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Turns write requests into transactions, on the leader or on a single server.
 //!
-//! A write takes the next zxid even if it fails, except for some malformed requests. Deciding
-//! changes no nodes. The server must apply a transaction before it decides the next one.
+//! To *decide* a write is to validate it against the tree and build its transaction, without
+//! changing any node. The server must apply that transaction before it decides the next write.
+//!
+//! A write takes the next zxid even if it fails, except for some malformed requests.
 
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ use crate::server::{Server, connections::identities::Identity, options::Version}
 const MALFORMED: Action = Action::Failure(ErrorCode::MarshallingError);
 
 impl Server {
-    /// Decides on a write of a session.
+    /// Validates a session's write, and returns its transaction.
     ///
     /// # Errors
     ///
@@ -39,7 +41,7 @@ impl Server {
     ) -> Result<Txn, ErrorCode> {
         let action = match op {
             OpCode::Multi => self.decide_multi(session, identities, body)?,
-            // Real servers fail on this operation from a client, after they have given it a zxid.
+            // Clients may not send this operation. Real servers assign a zxid, and then refuse it.
             OpCode::CreateSession => MALFORMED,
             _ => self.decide_one(session, identities, op, body)?,
         };
@@ -77,7 +79,7 @@ impl Server {
         body: Bytes,
     ) -> Result<Action, ErrorCode> {
         let Ok(operation) = decode(op, body) else {
-            // 3.8 assigns the zxid before it decodes the request, except for `reconfig`.
+            // Before 3.9, servers assign the zxid before decoding, except for `reconfig`.
             let takes_zxid = self.options.version < Version::V3_9 && op != OpCode::Reconfig;
             return if takes_zxid { Ok(MALFORMED) } else { Err(ErrorCode::MarshallingError) };
         };

@@ -113,7 +113,8 @@ impl Server {
     }
 }
 
-/// Returns the parent's path, as events name it: the root is `/` there, but empty in `parent`.
+/// Returns the parent's path for a watch event. For `/a` that is `/`, whereas `tree::parent`
+/// returns an empty string.
 fn parent_of(path: &str) -> &str {
     parent(path).filter(|parent| !parent.is_empty()).unwrap_or("/")
 }
@@ -168,11 +169,18 @@ mod tests {
     fn a_malformed_ttl_is_refused_without_a_crash() {
         let mut harness = Harness::new();
         let connection = harness.connect();
-        // `CreateTtl` accepts only the TTL modes, 5 and 6, with a TTL from 1 to 2^40 - 1 ms. So it
-        // refuses modes 0, 1 and 4 whatever the TTL. Mode 9 does not exist.
-        for (mode, ttl) in [(0, -1), (1, i64::MIN), (4, -5), (5, 0), (6, -1), (5, 1 << 40), (9, 5)] {
+        // `CreateTtl` accepts only the two TTL modes, with a TTL from 1 to 2^40 - 1 ms.
+        for (mode, ttl) in [
+            (CreateMode::Persistent, -1),
+            (CreateMode::Ephemeral, i64::MIN),
+            (CreateMode::Container, -5),
+            (CreateMode::PersistentWithTtl, 0),
+            (CreateMode::PersistentSequentialWithTtl, -1),
+            (CreateMode::PersistentWithTtl, 1 << 40),
+            (CreateMode::Unknown(9), 5),
+        ] {
             let CreateRequest { path, data, acl, .. } = create("/a", CreateMode::Persistent);
-            let request = CreateTtlRequest { path, data, acl, mode: CreateMode::from(mode), ttl };
+            let request = CreateTtlRequest { path, data, acl, mode, ttl };
 
             let reply = harness.call(connection, OpCode::CreateTtl, &request);
 

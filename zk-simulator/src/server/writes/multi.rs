@@ -44,8 +44,9 @@ fn is_read(op: &MultiOp) -> bool {
 /// Returns the operations of a multi, which must all be valid writes.
 pub(crate) fn parse_operations(request: MultiRequest, options: &Options) -> Result<Vec<Operation>, MalformedMulti> {
     if request.entries.first().is_some_and(|entry| is_read(&entry.body)) {
-        // A read always makes the multi fail. But after leading reads, a real server still decodes
-        // the first write, and an error in that write takes precedence.
+        // A multi with a read always fails, so the only question is whether it takes a zxid. A real
+        // server still decodes the first write after leading reads. If that write is malformed, its
+        // error applies, which may be `TakesNoZxid`.
         if let Some(first_write) = request.entries.into_iter().find(|entry| !is_read(&entry.body)) {
             parse_operation(first_write, options)?;
         }
@@ -93,7 +94,7 @@ fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Oper
     })
 }
 
-/// Returns the meaning of a create, create2 or createContainer.
+/// Converts a `create`, `create2` or `createContainer` entry as `version` would.
 fn parse_create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create, MalformedMulti> {
     let kind = match version {
         Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 => match request.mode {
@@ -126,7 +127,8 @@ fn create_kind_since_3_9(op: OpCode, request: &CreateRequest) -> Result<CreateKi
     }
 }
 
-/// Returns the type of a change's result, which follows from the change and not from the request.
+/// Returns the opcode in the header of a change's result. It may differ from the request's: for
+/// example, ZooKeeper answers a `createContainer` with a `create2` result.
 pub(crate) fn result_type(change: &Change, version: Version) -> OpCode {
     match change {
         Change::Create { kind: CreateKind::Container, .. } if version == Version::Keeper26 => OpCode::CreateContainer,

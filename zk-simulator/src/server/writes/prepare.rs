@@ -1,8 +1,7 @@
-//! The checks of writes, in the order of the real server.
+//! Validates writes, with the checks in the same order as a real server's `PrepRequestProcessor`.
 //!
-//! Preparing changes nothing. The operations of a multi are checked one after the other, against
-//! the tree with the changes of the earlier ones. They are applied only if all pass. Only quotas
-//! are checked against the unchanged tree.
+//! Validation does not modify the tree. In a multi, each operation sees the pending changes of the
+//! earlier ones, except in quota checks. The changes are applied only if all operations pass.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -54,14 +53,14 @@ impl Operation {
     }
 }
 
-/// A node to create, by any of the four operations for that.
+/// A `create`, `create2`, `createContainer` or `createTTL` request.
 pub(crate) struct Create {
     pub(crate) kind: CreateKind,
     pub(crate) path: Option<Text>,
     pub(crate) data: Option<Bytes>,
     pub(crate) acl: Option<Vec<Acl>>,
     pub(crate) mode: CreateMode,
-    /// −1 if the operation has none.
+    /// In milliseconds, or −1 if the operation has no TTL.
     pub(crate) ttl: i64,
 }
 
@@ -85,6 +84,7 @@ pub(crate) enum Change {
     Check,
 }
 
+/// The parts of a node that validation needs.
 #[derive(Clone)]
 struct NodeState {
     version: i32,
@@ -204,8 +204,8 @@ impl<'a> WriteValidator<'a> {
         if acls::allows(&node.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
-    /// Fails at once on an invalid ACL, as ZooKeeper does. ClickHouse Keeper runs its other checks
-    /// first, so for it, the caller returns the error at the end.
+    /// Returns the error in `acl`, unless the server imitates ClickHouse Keeper. Keeper reports an
+    /// invalid ACL only after all other checks, so callers must check `acl` again at the end.
     fn refuse_invalid_acl_early(&self, acl: &Result<Vec<Acl>, ErrorCode>) -> Result<(), ErrorCode> {
         match acl {
             Err(error) if !self.options.version.is_keeper() => Err(*error),
@@ -241,7 +241,8 @@ impl<'a> WriteValidator<'a> {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         let len = create.data.as_ref().map_or(0, Bytes::len);
-        self.check_quota(&path, signed(len), 1)?;
+        let added_nodes = 1;
+        self.check_quota(&path, signed(len), added_nodes)?;
         let owner = match create.kind {
             CreateKind::Container => Owner::Container,
             CreateKind::Ttl => Owner::Ttl(create.ttl),
@@ -259,9 +260,10 @@ impl<'a> WriteValidator<'a> {
         })
     }
 
-    /// Checks that the mode is supported and agrees with the TTL. This is stricter than real
-    /// servers in one case: they accept a `createTTL` with a negative TTL and a non-TTL mode, and
-    /// then crash for good.
+    /// Checks that the mode is supported and agrees with the TTL.
+    ///
+    /// This also refuses a `createTTL` with a negative TTL and a non-TTL mode. A real server
+    /// accepts that request, and then crashes and does not recover.
     fn check_mode(&self, create: &Create) -> Result<(), ErrorCode> {
         let is_unsupported =
             self.options.version < Version::V3_5 && (create.mode == CreateMode::Container || create.mode.has_ttl());
@@ -280,7 +282,7 @@ impl<'a> WriteValidator<'a> {
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = non_null_path(request.path.as_ref())?;
-        // System nodes, such as `/zookeeper`, always exist.
+        // System nodes, such as `/zookeeper`, cannot be deleted.
         if path.contains('\0') || is_system_node(&path, self.options.version) {
             return Err(ErrorCode::BadArguments);
         }
@@ -301,7 +303,8 @@ impl<'a> WriteValidator<'a> {
         let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
-        self.check_quota(&path, signed(len) - signed(node.data_len), 0)?;
+        let added_nodes = 0;
+        self.check_quota(&path, signed(len) - signed(node.data_len), added_nodes)?;
         let version = check_and_bump_version(node.version, request.version)?;
         Ok(Change::SetData { path: path.into_owned(), data: request.data.clone(), version })
     }
@@ -329,7 +332,7 @@ impl<'a> WriteValidator<'a> {
     }
 }
 
-/// Decodes a path without validating it. Null makes real servers fail internally.
+/// Decodes a path without validating it. Null gives `MarshallingError`, as on real servers.
 fn non_null_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
     path.map(java::decode_string).ok_or(ErrorCode::MarshallingError)
 }

@@ -1,5 +1,8 @@
 //! The periodic check for overdue nodes: empty containers and expired TTL nodes, which the server
 //! deletes by itself.
+//!
+//! The members of a simulated ensemble skip this check. An extra standalone `Server` holds the
+//! committed state, and runs the check on behalf of the leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +16,6 @@ use crate::server::{
 
 impl Server {
     /// Returns when the next check for overdue nodes is due, if there are containers or TTL nodes.
-    /// Only a standalone server runs this check.
     pub(crate) fn reaping_due(&self) -> Option<Instant> {
         let has_no_candidates = self.tree.containers.is_empty() && self.tree.with_ttl.is_empty();
         if has_no_candidates || self.is_in_ensemble() { None } else { Some(self.next_reaping) }
@@ -27,15 +29,15 @@ impl Server {
             || self.options.container_max_never_used.is_some()
     }
 
-    /// Returns the overdue containers and TTL nodes, when the check for them is due. Each is
-    /// deleted in a transaction of its own.
+    /// If the check is due, schedules the next one and returns the overdue nodes. The caller
+    /// deletes each in a transaction of its own.
     pub(crate) fn take_overdue_nodes(&mut self) -> Vec<Arc<str>> {
         if self.next_reaping > self.now {
             return Vec::new();
         }
         // With an interval of zero, the timer would always be due.
         self.next_reaping = self.now + self.options.container_check_interval.max(Duration::from_millis(1));
-        // A server without a quorum deletes nothing, and in an ensemble the leader decides.
+        // A read-only server has no quorum, so it cannot delete.
         if self.is_read_only() || self.is_in_ensemble() {
             return Vec::new();
         }
@@ -50,8 +52,11 @@ impl Server {
     }
 }
 
-/// Returns whether a node is overdue: a container that has lost its last child, or never had one
-/// for longer than the limit; or a TTL node without children that was not changed for its TTL.
+/// Returns whether a node has no children, and is one of these:
+///
+/// * A container that has had a child.
+/// * A container that has been unchanged for longer than `never_used_limit` milliseconds.
+/// * A TTL node that has been unchanged for longer than its TTL.
 fn is_overdue(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
     let unchanged_ms = now.saturating_sub(node.mtime);
     let has_had_child = node.sequence_counter > 0;

@@ -1,5 +1,6 @@
-//! The transactions of the in-memory server: what they do, and how large a real server would log
-//! them. Applying one always succeeds after all earlier ones were applied.
+//! The in-memory server's transactions, their effects, and their size in a real server's log.
+//!
+//! A transaction is already validated, so it can always be applied in zxid order.
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ fn credentials_are_sent_in_order_before_any_request() {
 /// A server answers an auth packet at once, even while earlier requests are in its pipeline. The
 /// session must not take that for a reply out of order.
 #[test]
-fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
+fn an_auth_packet_is_sent_in_order_but_its_reply_may_overtake_earlier_requests() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/1"), '1');
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
@@ -52,7 +52,7 @@ fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
 }
 
 #[test]
-fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
+fn credentials_are_resent_on_every_link_but_add_auth_completes_once() {
     let mut pair = Pair::connected();
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     // Only the first acceptance reports `b: Ok`.
@@ -72,19 +72,19 @@ fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
 /// A server keeps credentials per connection. So a repeated `add_auth` succeeds at once if the
 /// current connection has accepted them. After a disconnect, it waits for the next auth reply.
 #[test]
-fn credentials_that_are_added_twice_are_sent_once() {
+fn accepted_credentials_are_not_resent_on_the_same_link() {
     let mut pair = Pair::connected();
     let bob = || AuthInfo::digest("b", "2");
     pair.with_session(|session| session.add_auth(bob(), '1').unwrap());
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
     pair.deliver(&auth_ok_reply());
     pair.with_session(|session| session.add_auth(bob(), '2').unwrap());
-    assert_eq!(pair.take_ops(), [], "the server has them");
+    assert_eq!(pair.take_ops(), [], "this link has already accepted the credentials");
     assert_eq!(pair.take_events(), ["1: Ok", "2: Ok"]);
 
     pair.disconnect();
     pair.with_session(|session| session.add_auth(bob(), '3').unwrap());
-    assert_eq!(pair.take_events(), ["Suspended(Hangup)"], "no server has them now");
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)"], "call 3 must wait for the next link");
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
     pair.deliver(&auth_ok_reply());
@@ -94,15 +94,16 @@ fn credentials_that_are_added_twice_are_sent_once() {
 }
 
 #[test]
-fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
+fn a_refusal_ends_the_session_and_fails_both_calls_that_added_the_credentials() {
     let mut pair = Pair::connected();
     for tag in ['1', '2'] {
         pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), tag).unwrap());
     }
-    assert_eq!(pair.take_ops(), [OpCode::Auth; 2], "the first has no reply yet");
+    assert_eq!(pair.take_ops(), [OpCode::Auth; 2], "unconfirmed credentials are sent for each call");
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
     let ended = |tag| format!("{tag}: Ended {{ end: AuthFailed, sent: Perhaps }}");
-    // The first event is the link's failure.
+    // Skips the first event, the link's failure. `sent: Perhaps` means that the server may have
+    // received the request.
     assert_eq!(pair.take_events()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
 }
 
@@ -126,7 +127,7 @@ fn refused_credentials_from_the_configuration_end_the_session_for_good() {
 
     let reported = refuse_auth_expecting_final_end(&mut pair);
 
-    assert_eq!(reported.len(), 3, "the link, the read and the session");
+    assert_eq!(reported.len(), 3, "one event each for the link, the read and the session");
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn refused_credentials_from_add_auth_end_the_session_for_good() {
 
     let reported = refuse_auth_expecting_final_end(&mut pair);
 
-    assert_eq!(reported.len(), 4, "the link, the read, `add_auth` and the session");
+    assert_eq!(reported.len(), 4, "one event each for the link, the read, `add_auth` and the session");
 }
 
 /// Refuses the credentials. Returns the resulting events: one for the failed link, one for each
@@ -151,7 +152,7 @@ fn refuse_auth_expecting_final_end(pair: &mut Pair) -> Vec<String> {
     let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
     assert_eq!(pair.session().auth_failure(), Some(&failure));
     // `renew` replaces an expired session. Here, a new session would be refused as well.
-    assert!(!pair.with_session(|session| session.renew()), "never renewed");
+    assert!(!pair.with_session(|session| session.renew()), "a session with refused credentials must not be renewed");
     reported
 }
 
@@ -183,7 +184,7 @@ fn an_answer_to_credentials_that_were_not_presented_causes_a_disconnect() {
 fn credentials_may_fill_a_frame_to_the_last_byte() {
     let mut pair = Pair::connected();
     let limit = pair.session().config().limits.send_frame_bytes;
-    // The header, the type, two lengths and the scheme take 26 bytes.
+    // Header (8) + auth type (4) + two length fields (8) + "digest" (6) = 26 bytes.
     let secret = vec![0; limit - 26];
 
     pair.with_session(|session| session.add_auth(AuthInfo::new("digest", &secret), 'x').unwrap());
@@ -194,7 +195,7 @@ fn credentials_may_fill_a_frame_to_the_last_byte() {
 /// `add_auth` repeats credentials from the configuration while their auth packet is in flight. The
 /// call must not succeed just because the session knows them: the server may still refuse.
 #[test]
-fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
+fn adding_configured_credentials_again_waits_for_their_auth_reply() {
     let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("b", "2"))));
     pair.connect(&Handshake::default());
     pair.flush();

@@ -39,14 +39,14 @@ fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_see
     assert_eq!(pair.take_events(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
 }
 
-/// Servers log only the timeout that a session was created with, so a new leader would not know of
-/// a longer one that was granted later. So the client accepts any timeout from the first server,
-/// but after that only a shorter one.
+/// The client adopts any timeout from the first handshake, but only a shorter one from later
+/// handshakes. The transaction log records only the timeout that a session was created with, so a
+/// new leader would not honour a longer one.
 #[test]
 fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() {
     let mut pair = Pair::new(default_config());
-    for (timeout_ms, effective_ms) in [(39_000, 39_000), (6_000, 6_000), (30_000, 6_000)] {
-        let sent = pair.connect(&Handshake { timeout_ms, ..Handshake::default() });
+    for (granted_ms, effective_ms) in [(39_000, 39_000), (6_000, 6_000), (30_000, 6_000)] {
+        let sent = pair.connect(&Handshake { timeout_ms: granted_ms, ..Handshake::default() });
         assert_eq!(sent.timeout_ms, 30_000);
         let reported = pair.take_events();
         assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");

@@ -25,7 +25,7 @@ fn a_ping_is_sent_after_a_quarter_of_the_timeout_without_a_request() {
     assert_eq!(ping.xid, PING_XID);
     assert_eq!(ping.op, OpCode::Ping);
     assert_eq!(ping.body.len(), 0);
-    assert_eq!(pair.take_ops(), [], "one is enough");
+    assert_eq!(pair.take_ops(), [], "only one ping is sent");
 }
 
 #[test]
@@ -58,14 +58,14 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
         }
     }
 
-    // The session sent no request for 30 s, so it pinged at 8, 16 and 24 s.
+    // The clock moves in whole seconds, so the 7.5 s interval gives pings at 8, 16 and 24 s.
     assert_eq!(pings, 3);
 }
 
 /// A ping must not wait for the send queue to drain. The test plays a slow transport: each
 /// `flush_one_transmit` takes one write batch, and the ping becomes due between the two calls.
 #[test]
-fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
+fn a_ping_overtakes_queued_requests() {
     // `helping_bytes` is the size at which a write batch is full: here, after two requests.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.helping_bytes = 4096));
     for _ in 0..10 {
@@ -103,7 +103,7 @@ fn credentials_do_not_keep_the_session_alive() {
 }
 
 #[test]
-fn the_first_ping_counts_from_the_handshake_however_late_its_answer() {
+fn the_ping_timer_starts_at_the_connect_request_and_not_at_its_response() {
     // The ping is due 7.5 s after the connect request, although the response takes 7 s. The long
     // `link_timeout` keeps the limit for connecting out of this test.
     let mut pair = Pair::new(config_with(|config| config.link_timeout = Some(15 * SECOND)));
@@ -131,7 +131,7 @@ fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
     struct Case {
         /// The name of the case in failure messages.
         phase: &'static str,
-        /// Where the session must say that it stalled. `None` if the driver has reported no stage.
+        /// The expected result of `stalled_at`. `None` if the driver has reported no stage.
         stage: Option<Stage>,
         /// Brings a new session to this phase.
         enter: Action,
@@ -197,7 +197,7 @@ fn a_frame_that_makes_progress_keeps_the_link() {
 /// Every 16 KiB of a frame restart the silence timer, even if the frame began in the same read that
 /// completed the previous one. Otherwise the session would disconnect during the large reply.
 #[test]
-fn a_frame_that_begins_behind_another_one_is_waited_for_as_well() {
+fn a_slow_frame_keeps_the_link_even_if_it_began_in_the_middle_of_a_read() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&GetData::new("/b"), 'b');
@@ -252,8 +252,8 @@ fn a_process_pause_within_a_frame_does_not_count_as_silence() {
     let sent = pair.send_read("/a", 'a');
     let reply = reply(sent.xid, 7, ErrorCode::Ok, &data_body(b""));
 
-    // The pieces are far below 16 KiB, but the delay between them is the client's own pause. It
-    // does not show that the server is slow.
+    // Pieces below 16 KiB normally do not restart the silence timer. Here the session must stay
+    // connected anyway, because its own pause has caused the delay.
     for piece in [&reply[..10], &reply[10..20], &reply[20..]] {
         pair.assert_no_events();
         pair.advance_clock_only(1000 * SECOND);
@@ -265,7 +265,7 @@ fn a_process_pause_within_a_frame_does_not_count_as_silence() {
 }
 
 #[test]
-fn a_late_heartbeat_gets_half_of_the_time_that_the_session_has_left() {
+fn a_ping_after_a_process_pause_times_out_after_half_of_the_remaining_session_time() {
     let mut pair = Pair::connected();
     // After a pause of 22 s, the session has 8 s left. So it waits 4 s for the reply to its ping.
     // The other 4 s are for reaching another server.
@@ -299,7 +299,7 @@ fn a_full_event_queue_pauses_input_and_the_silence_timer_but_not_pings() {
         assert_eq!(pair.take_ops(), [OpCode::Ping]);
     }
 
-    assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"; 4], "room for four");
+    assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"; 4], "the queue holds four events");
     assert!(pair.session().wants_input());
     // An empty read lets the session continue with the bytes that it left unread.
     pair.deliver(&[]);

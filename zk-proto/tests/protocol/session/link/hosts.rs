@@ -17,7 +17,7 @@ use crate::session::support::*;
 /// A name with five addresses gets five dials per round. If the name counted as one server, the
 /// back-off would double after each dial, while some addresses were still untried.
 #[test]
-fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
+fn all_addresses_of_one_name_are_tried_before_the_back_off_grows() {
     let mut pair = Pair::new(config("ensemble"));
     pair.wait_for_dial();
     for _ in 0..5 {
@@ -42,7 +42,7 @@ fn each_round_dials_every_server_once_and_counts_the_attempt() {
         let mut hosts = BTreeSet::new();
         for _ in 0..4 {
             let server = pair.wait_for_dial();
-            assert_eq!(server.attempt, round);
+            assert_eq!(server.attempt, round, "`attempt` counts the earlier dials of this server");
             hosts.insert(server.host);
             pair.disconnect();
         }
@@ -91,8 +91,7 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
     for (round, pause) in pauses.into_iter().enumerate() {
         // The default back-off grows from 100 ms to 2 s. Jitter shortens it by up to half.
         let longest = (100 << round).min(2_000);
-        // The message counts rounds from 1, so the first back-off comes before round 2.
-        assert!((longest / 2..=longest).contains(&pause), "{pause} ms before round {}", round + 2);
+        assert!((longest / 2..=longest).contains(&pause), "{pause} ms after round {round}");
     }
 }
 
@@ -164,7 +163,7 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
     // The session holds `/2` back for the next server, and stays connected until `/1` is answered.
     // The only event so far is that of the initial handshake.
     assert_eq!(pair.take_ops(), []);
-    assert_eq!(pair.take_events(), ["Connected new"], "nothing is lost");
+    assert_eq!(pair.take_events(), ["Connected new"], "the link stays open while `/1` is in flight");
     pair.answer(&sent, &data_body(b""));
 
     // `Left` means that the client has closed the connection itself.
@@ -192,7 +191,7 @@ fn a_session_moves_when_all_requests_are_answered() {
 }
 
 #[test]
-fn set_servers_makes_an_idle_session_due_at_once() {
+fn removing_the_server_of_an_idle_session_sets_its_timer_to_now() {
     let mut pair = Pair::connected();
 
     pair.with_session(|session| session.set_servers(servers("c,d")));

@@ -44,7 +44,7 @@ fn calls_with_an_old_link_id_are_ignored() {
 
 /// The first `handle_timeout` starts the first dial.
 #[test]
-fn a_session_that_was_not_driven_yet_is_due_at_once() {
+fn a_new_session_asks_for_an_immediate_handle_timeout() {
     let pair = Pair::new(default_config());
     assert_eq!(pair.session().wants(), Wants::Offline);
     assert_eq!(pair.session().poll_timeout(), Some(pair.now));
@@ -93,12 +93,12 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
     let mut pair = Pair::connected();
     let link = Some(pair.link_id());
     assert!(pair.session().links_match(link, None));
-    assert!(!pair.session().links_match(None, None));
-    assert!(!pair.session().links_match(link, link));
+    assert!(!pair.session().links_match(None, None), "a link is wanted");
+    assert!(!pair.session().links_match(link, link), "no probe is wanted");
 
     pair.disconnect();
     assert!(!pair.session().links_match(link, None));
-    assert!(pair.session().links_match(None, None));
+    assert!(pair.session().links_match(None, None), "no link is wanted during the back-off");
 
     pair.with_session(|session| session.close());
     pair.run_timers();
@@ -107,7 +107,8 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
     assert!(!pair.session().links_match(None, None), "an ended session matches nothing");
 }
 
-/// `steps` lets tests check that they have covered every transition.
+/// `steps` is a bit set with one bit for each kind of transition between connection phases. Tests
+/// use it to check their coverage.
 #[test]
 fn steps_has_one_bit_for_each_phase_transition_taken() {
     let mut pair = Pair::new(default_config());
@@ -122,10 +123,10 @@ fn steps_has_one_bit_for_each_phase_transition_taken() {
 fn link_failed_contains_the_transport_error() {
     let mut session: Session<()> = Session::new(default_config(), [7; 32]);
     session.handle_timeout(Instant::ORIGIN);
-    let Wants::Link { id, .. } = session.wants() else { panic!("a new session wants a link") };
+    let Wants::Link { id, .. } = session.wants() else { panic!("expected `Wants::Link`") };
 
     session.handle_failure(id, &"connection refused (os error 111)", Instant::ORIGIN);
 
-    let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("the link has failed") };
+    let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected `LinkFailed`") };
     assert_eq!(cause.to_string(), "connection refused (os error 111)");
 }

@@ -35,6 +35,7 @@ fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
     pair.connect(&Handshake::session_expired());
 }
 
+/// Returns the cause that the client has diagnosed for its last lost connection or session.
 fn loss_cause(pair: &Pair) -> Option<&'static str> {
     pair.session().last_loss().map(|loss| loss.cause.name())
 }
@@ -50,7 +51,7 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
 ///
 /// `expected_loss_cause` is the reported cause of the disconnect. A quick, deliberate move has
 /// none.
-fn assert_returns_home_after(leave: Action, expected_loss_cause: Option<&str>) {
+fn assert_returns_home_after(leave: fn(&mut Pair), expected_loss_cause: Option<&str>) {
     let (mut pair, home) = connected_to_home();
     let request_tag = 'e';
     let watch_tag = "w";
@@ -76,10 +77,12 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
     let silent: Action = |pair| pair.advance(SECOND * 12);
     // Each row has the home server's reaction, and the cause that the client then reports.
     //
-    // If home answers but does not resume the session, the session was probably closed. A read-only
-    // handshake does not count as resuming it. If home does not answer, the session may have been
-    // local. The client can prove neither cause.
-    for (answer, expected) in [
+    // * "ended-by-server": home refuses the session, or offers only a read-only connection. The
+    //   session was probably closed.
+    // * "local-session": home does not answer. The session may have existed only there.
+    //
+    // Both causes are guesses, so `is_certain` is false.
+    for (home_reaction, expected_cause) in [
         (refuse, "ended-by-server"),
         (read_only, "ended-by-server"),
         (Pair::disconnect, "local-session"),
@@ -94,10 +97,10 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
         refuse_elsewhere(&mut pair, &home);
         assert!(pair.wait_for_dial().same_place(&home));
 
-        answer(&mut pair);
+        home_reaction(&mut pair);
 
         assert_eq!(pair.session().state(), &State::Ended(End::Expired));
-        assert_eq!(loss_cause(&pair), Some(expected));
+        assert_eq!(loss_cause(&pair), Some(expected_cause));
         assert!(!pair.session().last_loss().unwrap().is_certain);
     }
 }

@@ -5,9 +5,13 @@
 //! back-off doubles from 100 ms to 2 s. Jitter shortens it by up to half.
 //!
 //! As expiry nears, the client shortens its back-offs and dial timeouts, so that two more rounds
-//! fit. Suppose 6 s of a 10 s timeout are left. The client reserves 625 ms, a sixteenth of the
-//! timeout, for clock differences and delays. That leaves 5.4 s, so rounds start at most 2.7 s
-//! apart. This interval stops shrinking at 500 ms, a twentieth of the timeout.
+//! fit into the time left. Rounds then start at most `(time left - reserve) / 2` apart:
+//!
+//! * The reserve allows for clock differences and delays. It is 1/16 of the session timeout.
+//! * The interval stops shrinking at 1/20 of the session timeout.
+//!
+//! For example, with 6 s left of a 10 s timeout, the interval is (6 s - 625 ms) / 2 = 2.7 s. It
+//! later shrinks to 500 ms.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +26,7 @@ enum Behavior {
     RefusesDuringOutage,
     /// Accepts connections and never sends anything.
     Silent,
-    /// Never answers a packet.
+    /// Drops all packets, so the TCP connection never opens.
     Unreachable,
 }
 
@@ -156,8 +160,8 @@ impl Client<'_> {
 
 /// Near expiry, rounds are a twentieth of the timeout apart, so two fit into the last tenth.
 ///
-/// Silent and unreachable servers cannot use up that tenth. The client remembers which servers have
-/// timed out. Those servers share the time limit of a single dial.
+/// This holds even if some servers never answer. The client remembers which servers have timed out,
+/// and divides a single dial timeout among them, so they cannot use up the time left.
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
     use Behavior::{Silent, Unreachable};
@@ -177,7 +181,8 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
                 let disconnected_at = outage.timeout * (seed % 33) / 100;
                 // The servers are back at one of seven evenly spaced times, the last at 90 % of the
                 // timeout.
-                let outage_end = disconnected_at + (outage.timeout * 9 / 10 - disconnected_at) * (seed % 7 + 1) / 7;
+                let longest_outage = outage.timeout * 9 / 10 - disconnected_at;
+                let outage_end = disconnected_at + longest_outage * (seed % 7 + 1) / 7;
                 let reconnected_at = outage.reconnect_time(seed, disconnected_at, outage_end);
                 // Reconnecting at the very moment of expiry is not enough, so require 1 % to spare.
                 let deadline = outage.timeout - outage.timeout / 100;
@@ -212,8 +217,8 @@ fn dials_stay_frequent_shortly_after_the_session_timeout() {
 /// use up much of the time that the session has left.
 #[test]
 fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
-    // A restarted server refuses connections at first, and then misses some of the many that all of
-    // its clients open at once.
+    // A restarting server first refuses connections. It may then leave some unanswered, because all
+    // of its clients connect at once.
     let outage = Outage::new("a", 30_000);
     for refused in 0..8 {
         let seed = refused;
@@ -229,9 +234,9 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
         let hangs_since = client.now;
         let _replacement = client.wait_for_dial();
 
-        // A dial times out after a quarter of the session timeout, 7.5 s. A silent server may only
-        // be slow, so it can get 15 s in a later round. A server that refused connections must not
-        // get that extra time. The bound lies between the two.
+        // Expect the normal dial timeout of 7.5 s (a quarter of the session timeout), plus a
+        // back-off. The extended timeout of 15 s is only for servers that were silent before, and
+        // would exceed this bound.
         let hung = client.now.saturating_since(hangs_since);
         assert!(hung <= Duration::from_secs(10), "after {refused} refused connections, one hung for {hung:?}");
     }
@@ -246,7 +251,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     // * After 1 s, the back-off has grown to 800 ms.
     // * After 4 s, it has reached its maximum of 2 s.
     // * After 7 s, it is cut to about 1.2 s, which is (3 s left - 625 ms reserve) / 2.
-    // * After 60 s, it is 2 s again. Only a restarted ensemble would still have the session.
+    // * After 60 s, it is 2 s again, because the client stops hurrying once expiry is long past.
     for (outage_secs, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let outage_end = Duration::from_secs(outage_secs);
         // How many clients reconnect in each tenth of `window_ms`.
@@ -265,7 +270,7 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
 }
 
 #[test]
-fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
+fn dials_slow_down_after_the_latest_time_of_expiry() {
     let mut dial_times_secs = Vec::new();
     let outage = Outage::new("a", 10_000);
     let mut client = outage.connected(1);
@@ -282,15 +287,15 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
 
     // Back-offs of 0.1, 0.2, 0.4, 0.8, 1.6 and 2 s give about seven dials, depending on jitter.
     assert!((5..=9).contains(&dials_between_secs(0, 5)), "{dial_times_secs:?}");
-    // A session can outlive its timeout by one server tick. A timeout is at least two ticks, so the
-    // session may last until 15 s. Until then, dials are at most 500 ms apart.
-    assert!(dials_between_secs(10, 15) >= 10, "the session may end at any moment: {dial_times_secs:?}");
+    // A session can outlive its timeout by one server tick, which is at most half the timeout. So
+    // until 15 s, dials are at most 500 ms apart.
+    assert!(dials_between_secs(10, 15) >= 10, "too few dials near expiry: {dial_times_secs:?}");
     // Afterwards, the back-off averages 1.5 s, which gives about 27 dials in 40 s.
-    assert!(dials_between_secs(20, 60) <= 30, "every 1 to 2 s: {dial_times_secs:?}");
+    assert!(dials_between_secs(20, 60) <= 30, "too many dials after expiry: {dial_times_secs:?}");
 }
 
 #[test]
-fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
+fn a_client_reaches_a_restarted_ensemble_within_the_session_timeout() {
     // After a restart, the ensemble keeps old sessions for one more timeout, however long it was
     // down. To get two chances in that time, the client starts a round every half timeout, even if
     // its configured back-off (60 s) is far longer. The bound of three quarters adds a margin.
@@ -331,12 +336,13 @@ fn a_configured_back_off_of_zero_is_respected() {
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
-    // A running client keeps its dials short while it may still save its session, so they fail at a
-    // slow server. It may therefore need up to one session timeout longer than a new client. A
-    // `Pair` is a session whose server the test plays. Its session timeout is 30 s.
+    // A client that has lost its connection uses short dial timeouts while its session may still be
+    // alive. A slow server misses those, so this client may need up to one session timeout (30 s)
+    // longer than a new one. A `Pair` is a session whose server the test plays.
     //
-    // Each case has the server list, and the servers' delay in seconds. A dial gets up to 7.5 s at
-    // first, and 15 or 30 s in some later rounds. Only 30 s is enough for these delays.
+    // Each case has the server list, and the seconds that each server takes to answer. The dial
+    // timeout starts at 7.5 s or less, and is 15 or 30 s in some later rounds. All delays exceed
+    // 15 s, so both clients must reach a round with 30 s.
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
     for (list, delay_secs) in cases {
         let delay = delay_secs * SECOND;
@@ -379,5 +385,5 @@ fn time_to_connect(mut pair: Pair, delay: Duration) -> Duration {
         }
         pair.advance(limit);
     }
-    panic!("no attempt lasts {delay:?}");
+    panic!("no dial had a timeout above {delay:?}");
 }

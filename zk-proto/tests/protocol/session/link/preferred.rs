@@ -52,8 +52,8 @@ fn a_session_returns_to_a_preferred_server_that_serves_again() {
     // The session has a working server, so it waits at least 10 s before its first probe.
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
     pair.open_link(probe);
-    let word = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
-    assert_eq!(word.as_deref(), Some(&b"srvr"[..]));
+    let command = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
+    assert_eq!(command.as_deref(), Some(&b"srvr"[..]));
 
     // The session moves only to a server that is not behind it, hence the high zxid.
     pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
@@ -81,9 +81,9 @@ fn a_session_stays_while_no_preferred_server_serves() {
     }
 }
 
-/// `last_loss` diagnoses a disconnect, and a probed server that is behind the session suggests an
-/// ensemble restored from a backup. But an answer that arrived while the session was still
-/// connected must not count as such evidence.
+/// `last_loss` reports the likely cause of a disconnect. If a probe finds a server with an older
+/// zxid than the session has seen, the report may blame a restore from a backup. Here the probe is
+/// answered before the disconnect, so the report must ignore it.
 #[test]
 fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     let mut pair = on_fallback_server();
@@ -104,7 +104,7 @@ fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
 /// When the list changes, sessions normally move at random to balance the load (ZOOKEEPER-1355).
 /// With four new servers out of six, most of these seeds would move.
 #[test]
-fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
+fn a_session_stays_on_a_preferred_server_when_the_server_list_changes() {
     for seed in 0..20 {
         let mut pair = Pair::seeded(config_preferring("a,b", "a"), seed);
         pair.connect(&Handshake::default());

@@ -41,18 +41,18 @@ fn a_global_session_stays_resumable_after_a_read_only_server() {
 }
 
 #[test]
-fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
+fn the_probe_interval_doubles_from_100_ms_to_a_minute() {
     let mut pair = on_read_only_server("a,b");
     let mut last = pair.now;
-    let mut pause = 100;
+    let mut pause_ms = 100;
     for _ in 0..14 {
         let (probe, _) = wait_for_probe(&mut pair);
-        assert_eq!(pair.now.saturating_since(last), pause * MS);
+        assert_eq!(pair.now.saturating_since(last), pause_ms * MS);
         last = pair.now;
         pair.disconnect_link(probe);
-        pause = (pause * 2).min(60_000);
+        pause_ms = (pause_ms * 2).min(60_000);
     }
-    assert_eq!(pause, 60_000);
+    assert_eq!(pause_ms, 60_000);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn the_search_is_quick_while_a_global_session_can_be_saved() {
     assert!(longest_pause(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
     // Later the session has expired, unless the ensemble was down. A restarted ensemble keeps it
     // for one more timeout, so the client probes twice per timeout.
-    assert_eq!(longest_pause(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
+    assert_eq!(longest_pause(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "{pauses:?}");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     let server = pair.wait_for_dial();
     assert!(server.same_place(&found), "{server} instead of {found}");
     // If a host name has several addresses, `attempt` selects the one to dial first.
-    assert_eq!(server.attempt, found.attempt, "the address that answered");
+    assert_eq!(server.attempt, found.attempt, "the dial must use the address that answered the probe");
     // `Left` means that the client itself has closed the link to the read-only server.
     assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
@@ -166,7 +166,7 @@ fn a_client_with_one_ip_address_probes_only_after_a_server_is_added() {
         // A move would add a `Suspended` event after that of the first connect.
         (pair.take_events() == ["Connected new read-only"]).then_some(pair)
     };
-    let mut pair = (0..20).find_map(session_if_it_stays).expect("half of the clients stay");
+    let mut pair = (0..20).find_map(session_if_it_stays).expect("some seed keeps the session on its server");
 
     let (_, server) = wait_for_probe(&mut pair);
 
@@ -194,9 +194,9 @@ pub(crate) fn wait_for_probe(pair: &mut Pair) -> (LinkId, Server) {
         if let Some(probe) = pair.session().wants_probe() {
             return probe;
         }
-        let due = pair.session().poll_timeout().expect("a ping at least");
+        let due = pair.session().poll_timeout().expect("a connected session has a ping timer");
         let wait = due.saturating_since(pair.now);
         pair.advance_answering_pings(wait);
     }
-    panic!("no probe is ever wanted");
+    panic!("the session started no probe within 1000 timers");
 }

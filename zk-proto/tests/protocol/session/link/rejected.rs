@@ -7,7 +7,7 @@
 //! 2. If handshakes keep failing for three *rounds* (one dial of each server) and a whole session
 //!    timeout, it probes each server. If all are behind, it ends as `Rejected`.
 //!
-//! Where a test allows 100 or more links, the number only has to be large enough for step 2.
+//! Counts of 100 or more handshakes in these tests are arbitrary, but enough to reach step 2.
 //!
 //! Through a [`Pair`], each test plays both the application and the server. A *link* is one
 //! connection.
@@ -27,7 +27,7 @@ fn a_session_that_is_ahead_of_every_server_is_rejected() {
     let Outcome { end, probes } = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
 
     assert_eq!(end, Some(End::Rejected));
-    assert_eq!(probes, 1 + 3, "one server was asked for the report, and then each");
+    assert_eq!(probes, 1 + 3, "one probe for the loss report, and then one per server");
     // `ahead_of_servers` sets a session timeout of 30 s.
     assert!(pair.now.saturating_since(begun) >= Duration::from_secs(30), "not before the timeout has passed");
     assert_eq!(pair.take_events().last().map(String::as_str), Some("Ended(Rejected)"));
@@ -89,7 +89,7 @@ fn any_handshake_response_postpones_the_rejection() {
 /// A failed dial is no sign that a server is behind, so it must not cause a probe. The test never
 /// opens a link, which makes each `disconnect` a failed dial.
 #[test]
-fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
+fn failed_dials_cause_no_probe() {
     let mut pair = ahead_of_servers("a,b");
     for _ in 0..100 {
         pair.wait_for_dial();
@@ -125,8 +125,9 @@ fn with_a_server_down_the_report_suspects_data_loss_and_suggests_give_up_after()
     }
 }
 
-/// Probe results must not carry over to a new server list. If the old server that is behind still
-/// counted, the session would end after probing only one of the two new servers.
+/// Probe results must not carry over to a new server list. Here, one old server is known to be
+/// behind. If that result were kept, one more probe would make it two of two, and end the session
+/// before the second new server was asked.
 #[test]
 fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     let mut pair = ahead_of_servers("a,b,c");
@@ -141,7 +142,7 @@ fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     pair.with_session(|session| session.set_servers(servers("x,y")));
 
     let Outcome { end, probes } = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
-    assert_eq!((end, probes), (Some(End::Rejected), 2), "both of the new ones were asked");
+    assert_eq!((end, probes), (Some(End::Rejected), 2), "both new servers must be probed");
 }
 
 /// Returns a client that is about to resume a session, in which it has seen zxid 0x100.
@@ -165,8 +166,9 @@ struct Outcome {
     probes: usize,
 }
 
-/// Opens `links` connections. On each, the server closes the connection during the handshake, and
-/// `srvr_response` answers the probes. It gets the host name, and returns `None` for no answer.
+/// Closes up to `links` connections during their handshake, and stops early if the session ends.
+///
+/// `srvr_response` maps the host name of a probed server to its answer, or to `None` for silence.
 fn close_each_handshake(
     pair: &mut Pair,
     links: usize,

@@ -75,7 +75,9 @@ fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
 fn a_deferred_step_is_reported_and_answered_later() {
     let steps = [Step::Deferred, Step::Done];
     let mut pair = after_first_sasl_step(&steps);
-    let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.next_event() else { panic!("a challenge") };
+    let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.next_event() else {
+        panic!("expected a challenge")
+    };
     assert_eq!(pair.take_ops(), []);
 
     pair.with_session(|session| session.answer(link, Step::Send("ticket".into())));
@@ -93,7 +95,7 @@ fn a_deferred_step_is_reported_and_answered_later() {
 #[test]
 fn the_answer_for_an_old_link_is_ignored() {
     let mut pair = after_first_sasl_step(&[Step::Deferred]);
-    let Some(Event::Challenge { link: old, .. }) = pair.next_event() else { panic!("a challenge") };
+    let Some(Event::Challenge { link: old, .. }) = pair.next_event() else { panic!("expected a challenge") };
     pair.reconnect();
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
 
@@ -240,7 +242,8 @@ fn an_unexpected_token_causes_a_disconnect() {
 
 #[test]
 fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it() {
-    // ZooKeeper 3.4 does this if the password is wrong. A single time may be an accident.
+    // ZooKeeper 3.4 does this if the password is wrong. One disconnect may be a network failure, so
+    // the session gives up only at the third.
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
     for _ in 0..2 {
         disconnect_after_first_token(&mut pair);
@@ -262,8 +265,8 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
         for _ in 0..2 {
             disconnect_after_first_token(&mut pair);
         }
-        // A disconnect before the token does not count. The token is not sent until the test takes
-        // it, so `reconnect` drops this connection before that, and opens the next.
+        // A disconnect before the token does not count. The token is sent only in `take_request`,
+        // so it is still unsent when `reconnect` replaces this connection.
         pair.connect(&Handshake::default());
         pair.reconnect();
         // A successful login resets the count for the next round.
@@ -275,7 +278,7 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
 }
 
 /// A server that requires SASL accepts any handshake, and refuses only the first request. `confirm`
-/// sends a ping as that request, and reports the result under its tag.
+/// makes the session ping at once, and reports the result under the given tag.
 #[test]
 fn a_confirmation_is_requested_and_reported_once() {
     let mut pair = Pair::new(default_config());
@@ -284,7 +287,7 @@ fn a_confirmation_is_requested_and_reported_once() {
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
     assert_eq!(pair.take_events(), ["Connected new"]);
     pair.reconnect();
-    assert_eq!(pair.take_ops(), [OpCode::Ping], "the answer is still due");
+    assert_eq!(pair.take_ops(), [OpCode::Ping], "the unanswered ping is repeated");
     pair.answer_ping();
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
 
@@ -303,16 +306,17 @@ fn a_server_that_requires_authentication_refuses_the_first_request() {
 
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::Required));
     let reported = pair.take_events();
-    // The first two events report that the connection came up and was lost. A confirmation only
-    // waits for a ping, and has no request of its own, so it always fails with `sent: No`.
+    // Skips the events for the connect and the disconnect. `sent` is `No` although a ping went out,
+    // because that ping is the session's heartbeat: `confirm` has no request of its own.
     assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
     assert!(pair.with_session(|session| session.confirm('d')).is_err());
 }
 
-/// A mechanism such as Kerberos may have one outdated ticket cached for each server. So if it
-/// promises new credentials, the session retries as many times as there are servers.
+/// A mechanism returns true from `retry_after_refusal` if its next login will use new credentials.
+/// The session then retries as many times as there are servers, because a mechanism such as
+/// Kerberos may have one outdated ticket cached for each.
 #[test]
-fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_server() {
+fn retry_after_refusal_allows_as_many_refusals_as_there_are_servers() {
     #[derive(Debug)]
     struct Renewing;
     impl Factory for Renewing {

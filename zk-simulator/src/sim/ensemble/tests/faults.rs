@@ -59,14 +59,14 @@ fn a_server_that_lags_shows_old_data_until_a_sync() {
 #[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     let mut harness = Harness::new();
-    let fast = harness.followers()[0];
-    let slow = harness.followers()[1];
-    let early = harness.connect(fast);
-    let late = harness.connect(slow);
-    harness.ensemble.set_lag(fast, Duration::from_millis(100));
-    harness.ensemble.set_lag(slow, Duration::from_millis(500));
-    harness.send(early, OpCode::Create, &create("/committed", CreateMode::Persistent));
-    harness.send(late, OpCode::Create, &create("/lost", CreateMode::Persistent));
+    let fast_follower = harness.followers()[0];
+    let slow_follower = harness.followers()[1];
+    let fast_client = harness.connect(fast_follower);
+    let slow_client = harness.connect(slow_follower);
+    harness.ensemble.set_lag(fast_follower, Duration::from_millis(100));
+    harness.ensemble.set_lag(slow_follower, Duration::from_millis(500));
+    harness.send(fast_client, OpCode::Create, &create("/committed", CreateMode::Persistent));
+    harness.send(slow_client, OpCode::Create, &create("/lost", CreateMode::Persistent));
     // Long enough for only the fast follower's write to reach the leader.
     harness.advance(Duration::from_millis(100));
     assert!(harness.committed_data("/committed").is_some());
@@ -74,11 +74,11 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     harness.ensemble.change_leader(harness.now);
 
     // The commit has not yet got back to the fast follower.
-    assert_eq!(harness.frames(early), vec![], "neither is answered");
-    assert_eq!(harness.frames(late), vec![], "neither is answered");
-    assert!(harness.is_dropped(early) && harness.is_dropped(late));
+    assert_eq!(harness.frames(fast_client), vec![], "the create must not be answered");
+    assert_eq!(harness.frames(slow_client), vec![], "the create must not be answered");
+    assert!(harness.is_closed(fast_client) && harness.is_closed(slow_client));
     // End the lag, so that it does not delay the requests below.
-    harness.ensemble.set_lag(slow, MAX_SERVER_LATENCY);
+    harness.ensemble.set_lag(slow_follower, MAX_SERVER_LATENCY);
     harness.advance(ELECTION_AND_JOIN);
     for server in 0..3 {
         let client = harness.connect(server);
@@ -99,7 +99,7 @@ fn another_server_becomes_leader_and_begins_an_epoch() {
     assert_eq!(harness.ensemble.leader(), None);
     for server in 0..3 {
         let (client, answer) = harness.connect_with(server, &connect_request());
-        assert!(answer.is_none() && harness.is_dropped(client), "server {server} serves during the election");
+        assert!(answer.is_none() && harness.is_closed(client), "server {server} serves during the election");
     }
     harness.advance(ELECTION_AND_JOIN);
 
@@ -139,8 +139,8 @@ fn a_crashed_server_accepts_no_connections_and_the_others_keep_serving() {
 
     harness.ensemble.crash(one, harness.now);
 
-    // `wants_drop` adds that the connection closes without sending its pending output.
-    assert!(harness.is_dropped(lost) && harness.ensemble.wants_drop(lost));
+    // `wants_drop` means an abrupt close, which discards pending output.
+    assert!(harness.is_closed(lost) && harness.ensemble.wants_drop(lost));
     assert_eq!(harness.dial(one), None);
     assert_eq!(harness.create(kept, "/a", CreateMode::Persistent), ErrorCode::Ok);
 }
@@ -156,7 +156,7 @@ fn without_a_majority_no_client_is_served_and_no_session_expires() {
     assert_eq!(harness.create(client, "/e", CreateMode::Ephemeral), ErrorCode::Ok);
     harness.ensemble.crash(followers[1], harness.now);
 
-    assert!(harness.is_dropped(client));
+    assert!(harness.is_closed(client));
     harness.advance(Duration::from_secs(100));
     assert_eq!(harness.ensemble.leader(), None);
     harness.ensemble.restart(followers[1], harness.now);
@@ -166,7 +166,7 @@ fn without_a_majority_no_client_is_served_and_no_session_expires() {
 }
 
 #[test]
-fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
+fn a_server_that_is_cut_off_serves_stale_reads_until_the_sync_limit() {
     let mut harness = Harness::new();
     let leader = harness.leader();
     let follower = harness.followers()[0];
@@ -185,7 +185,7 @@ fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
     // This completes the sync limit of 2.5 s.
     harness.advance(Duration::from_millis(500));
 
-    assert!(harness.is_dropped(client) && harness.frames(client).is_empty());
+    assert!(harness.is_closed(client) && harness.frames(client).is_empty());
     assert!(harness.connect_response(follower, &connect_request()).is_none());
     harness.ensemble.rejoin(follower, harness.now);
     harness.advance(ELECTION_AND_JOIN);
@@ -227,11 +227,11 @@ fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
         harness.call(client, OpCode::Ping, &NO_BODY);
     }
 
-    assert!(harness.ensemble.sessions().is_empty() && !harness.is_dropped(client));
+    assert!(harness.ensemble.sessions().is_empty() && !harness.is_closed(client));
 }
 
 #[test]
-fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
+fn a_leader_that_is_cut_off_commits_nothing_and_is_replaced() {
     let mut harness = Harness::new();
     let old = harness.leader();
     let follower = harness.followers()[0];
@@ -243,15 +243,16 @@ fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
     harness.send(other, OpCode::Create, &create("/b", CreateMode::Persistent));
     // 1 ms short of the sync limit.
     harness.advance(Duration::from_millis(2499));
-    assert!(!harness.is_dropped(client) && !harness.is_dropped(other));
+    assert!(!harness.is_closed(client) && !harness.is_closed(other));
     harness.advance(ELECTION_AND_JOIN);
 
-    assert!(harness.is_dropped(client) && harness.is_dropped(other));
+    assert!(harness.is_closed(client) && harness.is_closed(other));
     assert_eq!(harness.committed_data("/a"), None);
     assert_eq!(harness.committed_data("/b"), None);
     // `followers` lists every server that does not lead, even if it is cut off.
     assert!(harness.followers().contains(&old));
-    // `connect` asserts success. The majority serves, and the old leader only after it rejoins.
+    // `connect` panics on a refusal. The follower accepts clients again, but the old leader refuses
+    // them until it rejoins.
     harness.connect(follower);
     assert!(harness.connect_response(old, &connect_request()).is_none());
     harness.ensemble.rejoin(old, harness.now);
@@ -274,15 +275,15 @@ fn a_leader_that_rejoins_in_time_stays_leader() {
     assert_eq!(harness.ensemble.leader(), Some(leader));
     // No new epoch has begun.
     assert_eq!(harness.ensemble.zxid().0 >> 32, 0);
-    assert!(harness.committed_data("/a").is_some() && !harness.is_dropped(client));
+    assert!(harness.committed_data("/a").is_some() && !harness.is_closed(client));
 }
 
 /// In read-only mode, a server creates *local* sessions, which no other server knows. It cannot
 /// resume a *global* session, which needs the leader. Local sessions end when the server rejoins.
 #[test]
 fn a_server_that_is_cut_off_may_serve_read_only_clients() {
-    let local = |options: &mut EnsembleOptions| options.read_only = Some(ReadOnly::LocalSessions);
-    let mut harness = Harness::with(local);
+    let enable_read_only = |options: &mut EnsembleOptions| options.read_only = Some(ReadOnly::LocalSessions);
+    let mut harness = Harness::with(enable_read_only);
     let leader = harness.leader();
     let follower = harness.followers()[0];
     let (writer, global) = harness.connect_with(leader, &connect_request());
@@ -292,28 +293,29 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     harness.ensemble.isolate(follower, harness.now);
     harness.advance(PAST_SYNC_LIMIT);
 
-    assert!(harness.connect_response(follower, &connect_request()).is_none(), "a client that may write is refused");
-    let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
-    let (reader, answer) = harness.connect_with(follower, &reading);
+    assert!(harness.connect_response(follower, &connect_request()).is_none(), "the `read_only` flag is required");
+    let read_only_request = ConnectRequest { read_only: Some(true), ..connect_request() };
+    let (reader, answer) = harness.connect_with(follower, &read_only_request);
     let session = answer.unwrap();
     assert_eq!(session.read_only, Some(true));
     assert!(harness.read_data(reader, "/a").is_some());
     assert_eq!(harness.set(reader, "/a", "x"), ErrorCode::NotReadOnly);
     // The server can resume its own local session, but not one of the ensemble.
-    let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd.clone(), ..reading.clone() };
-    assert!(harness.connect_response(follower, &again).is_some_and(|answer| answer.timeout_ms > 0));
+    let resume_local =
+        ConnectRequest { session_id: session.session_id, passwd: session.passwd.clone(), ..read_only_request.clone() };
+    assert!(harness.connect_response(follower, &resume_local).is_some_and(|answer| answer.timeout_ms > 0));
     let global = global.unwrap();
-    let moved = ConnectRequest { session_id: global.session_id, passwd: global.passwd, ..reading };
-    assert!(harness.connect_response(follower, &moved).is_none(), "a global session is disconnected");
+    let resume_global = ConnectRequest { session_id: global.session_id, passwd: global.passwd, ..read_only_request };
+    assert!(harness.connect_response(follower, &resume_global).is_none(), "a global session is disconnected");
 
     harness.ensemble.rejoin(follower, harness.now);
-    assert!(harness.is_dropped(reader));
+    assert!(harness.is_closed(reader));
     harness.advance(ELECTION_AND_JOIN);
     // As a follower again, the server resumes only the sessions that the ensemble knows.
     assert_eq!(
-        harness.connect_response(follower, &again).map(|answer| answer.timeout_ms),
+        harness.connect_response(follower, &resume_local).map(|answer| answer.timeout_ms),
         Some(0),
-        "no other server knows a local session"
+        "the local session must be reported as expired"
     );
 }
 
@@ -323,16 +325,16 @@ fn a_local_session_expires_at_its_own_server() {
     let follower = harness.followers()[0];
     harness.ensemble.isolate(follower, harness.now);
     harness.advance(PAST_SYNC_LIMIT);
-    let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
-    let (reader, answer) = harness.connect_with(follower, &reading);
+    let read_only_request = ConnectRequest { read_only: Some(true), ..connect_request() };
+    let (reader, answer) = harness.connect_with(follower, &read_only_request);
     let session = answer.unwrap();
 
     // For longer than the session timeout.
     harness.advance(Duration::from_secs(12));
 
-    assert!(harness.is_dropped(reader));
-    let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd, ..reading };
-    assert_eq!(harness.connect_response(follower, &again).map(|answer| answer.timeout_ms), Some(0));
+    assert!(harness.is_closed(reader));
+    let resume_local = ConnectRequest { session_id: session.session_id, passwd: session.passwd, ..read_only_request };
+    assert_eq!(harness.connect_response(follower, &resume_local).map(|answer| answer.timeout_ms), Some(0));
 }
 
 #[test]
@@ -357,7 +359,7 @@ fn four_letter_words_show_whether_a_server_has_a_leader() {
         harness.input(client, word.as_bytes());
         let answer = harness.ensemble.poll_transmit(client).unwrap();
         assert_eq!(&answer[..], expected.as_bytes(), "{word}");
-        assert!(harness.is_dropped(client), "{word}");
+        assert!(harness.is_closed(client), "{word}");
         harness.advance(ELECTION_AND_JOIN);
     }
 }

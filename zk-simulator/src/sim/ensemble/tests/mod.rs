@@ -80,7 +80,7 @@ impl Harness {
     /// Opens a connection and a session of 10 seconds.
     fn connect(&mut self, server: usize) -> Endpoint {
         let (endpoint, answer) = self.connect_with(server, &connect_request());
-        assert!(answer.is_some_and(|answer| answer.timeout_ms > 0), "server {server} makes no session");
+        assert!(answer.is_some_and(|answer| answer.timeout_ms > 0), "server {server} did not grant a session");
         endpoint
     }
 
@@ -113,7 +113,7 @@ impl Harness {
     fn input(&mut self, endpoint: Endpoint, bytes: &[u8]) {
         let mut input = BytesMut::from(bytes);
         self.ensemble.handle_input(endpoint, &mut input, self.now);
-        assert!(input.is_empty(), "input is left: {input:?}");
+        assert!(input.is_empty(), "the server left input unread: {input:?}");
     }
 
     /// Returns the frames that the server has for a connection.
@@ -201,7 +201,7 @@ impl Harness {
         Some(String::from_utf8(node.data.unwrap_or_default().to_vec()).unwrap())
     }
 
-    fn is_dropped(&self, endpoint: Endpoint) -> bool {
+    fn is_closed(&self, endpoint: Endpoint) -> bool {
         self.ensemble.wants_close(endpoint)
     }
 }

@@ -1,4 +1,7 @@
 //! Sessions that move between servers, and expire.
+//!
+//! `set_lag` sets the longest latency between a follower and the leader. `committed_data` reads the
+//! committed state, whereas `read_data` asks the server of a connection.
 
 use std::time::Duration;
 
@@ -20,8 +23,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     // until that response arrives.
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
-    // The session's creation is still in transit to the follower, and keeps its latency. Only new
-    // messages get faster.
+    // `set_lag` affects only new messages. The transaction that created the session is already in
+    // transit, so the follower has not applied it when the handshake arrives.
     harness.ensemble.set_lag(follower, Duration::ZERO);
 
     let (new, answer) = harness.resume_session(follower, session.as_ref().unwrap());
@@ -47,7 +50,7 @@ fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     harness.advance(MAX_SERVER_LATENCY * 2);
 
     assert_eq!(harness.frames(old), []);
-    assert!(harness.is_dropped(old) && !harness.is_dropped(new));
+    assert!(harness.is_closed(old) && !harness.is_closed(new));
     assert_eq!(harness.committed_data("/a"), None);
     // The refused write still takes a zxid.
     assert_eq!(harness.ensemble.zxid(), Zxid(before.0 + 1));
@@ -70,7 +73,7 @@ fn writes_in_transit_are_refused_when_the_session_moves() {
     harness.advance(Duration::from_secs(2));
 
     assert_eq!(harness.committed_data("/a"), None);
-    assert!(!harness.is_dropped(new));
+    assert!(!harness.is_closed(new));
 }
 
 #[test]
@@ -87,10 +90,10 @@ fn an_expired_session_ends_on_all_servers() {
     // The expiry is committed at once. `witness` reads from a follower, which applies it later.
     assert!(harness.ensemble.expire(session.session_id));
     assert_eq!(harness.committed_data("/e"), None);
-    assert!(harness.read_data(witness, "/e").is_some(), "not everywhere at once");
+    assert!(harness.read_data(witness, "/e").is_some(), "the follower must still have the node");
     harness.advance(MAX_SERVER_LATENCY);
 
-    assert!(harness.is_dropped(old) && harness.is_dropped(new) && !harness.is_dropped(witness));
+    assert!(harness.is_closed(old) && harness.is_closed(new) && !harness.is_closed(witness));
     assert_eq!(harness.read_data(witness, "/e"), None);
     for server in 0..harness.ensemble.len() {
         let (_, answer) = harness.resume_session(server, &session);
@@ -102,7 +105,7 @@ fn an_expired_session_ends_on_all_servers() {
 }
 
 #[test]
-fn the_leader_learns_of_a_heartbeat_half_a_tick_late() {
+fn a_follower_reports_a_heartbeat_to_the_leader_within_half_a_tick() {
     let mut harness = Harness::new();
     let leader = harness.leader();
     let follower = harness.followers()[0];
@@ -155,7 +158,7 @@ fn a_wrong_password_is_refused_without_asking_the_leader() {
     assert_eq!(answer.unwrap().timeout_ms, 0);
     // Asking the leader would have taken virtual time.
     assert_eq!(harness.now, before);
-    assert!(harness.is_dropped(refused) && !harness.is_dropped(client));
+    assert!(harness.is_closed(refused) && !harness.is_closed(client));
 }
 
 #[test]
@@ -166,6 +169,6 @@ fn the_last_of_two_connections_to_one_server_gets_the_session() {
     let (second, answer) = harness.resume_session(follower, &session.unwrap());
 
     assert!(answer.is_some_and(|answer| answer.timeout_ms > 0));
-    assert!(harness.is_dropped(first) && !harness.is_dropped(second));
+    assert!(harness.is_closed(first) && !harness.is_closed(second));
     assert_eq!(harness.create(second, "/a", CreateMode::Persistent), ErrorCode::Ok);
 }
