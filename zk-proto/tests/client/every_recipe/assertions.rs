@@ -11,12 +11,12 @@ impl TestEnv {
     pub(super) async fn expect_completes<T>(&self, future: impl Future<Output = T>) -> T {
         let timeout = async {
             self.wait_for_retries().await;
-            panic!("a future still waits");
+            panic!("the future did not complete within 12 s");
         };
         future.or(timeout).await
     }
 
-    /// Acquires a recipe that has no holder.
+    /// Acquires a recipe, such as a lock, while no other client holds it. Returns the guard.
     pub(super) async fn acquire_uncontended(&self, recipe: &Exclusive, client: &Client) -> Box<dyn Holder> {
         // Another client creates what there is to acquire, such as a queue item.
         (recipe.prepare)(&self.other_client).await.unwrap();
@@ -42,10 +42,10 @@ impl TestEnv {
         })
     }
 
-    /// Lets a task run, and checks that it waits.
+    /// Runs a task for 12 s, and checks that it is still pending.
     pub(super) async fn expect_blocked<T>(&self, task: Task<T>) -> Task<T> {
         self.wait_for_retries().await;
-        assert!(!task.is_finished(), "it does not wait");
+        assert!(!task.is_finished(), "the task finished, but should be blocked");
         task
     }
 
@@ -56,11 +56,12 @@ impl TestEnv {
         assert!(holder.write().await.is_err(), "a guarded write was applied");
     }
 
-    /// Checks that a `KeptNode` recipe has its node, with the text "mine", and returns the path.
+    /// Checks that a recipe which keeps a node alive has that node, and returns its path. The tests
+    /// put the text "mine" into the data of every such node.
     pub(super) async fn expect_kept_node(&self, keeper: &dyn Keeper) -> String {
         self.wait_for_retries().await;
         let KeptState::Present(presence) = keeper.state() else { panic!("{:?}", keeper.state()) };
-        assert!(presence.is_current);
+        assert!(presence.is_current, "the node lacks the latest data");
         assert!(String::from_utf8_lossy(&self.data(&presence.path).unwrap()).contains("mine"));
         // No duplicate node is left over.
         assert!(self.ephemerals().iter().all(|path| **path == *presence.path), "{:?}", self.ephemerals());

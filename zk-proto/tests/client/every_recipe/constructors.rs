@@ -60,13 +60,14 @@ pub(super) fn waiting(
     Recipe::Waiting(Waiting { block: action(block), wait: action(wait), unblock: action(unblock) })
 }
 
-/// A write. `new` creates the recipe's handle, and returns a function that makes the write (see
-/// [`calls`]). `count_applied` reads from the server how often it was applied.
+/// A recipe whose writes can be counted, such as a counter. `new` creates the recipe's handle, and
+/// returns a function that makes one write (see [`calls`]). `count_applied` returns how many writes
+/// the server has applied.
 pub(super) fn counted(new: fn(&Client) -> Calls, count_applied: fn(&TestEnv) -> usize) -> Recipe {
     Recipe::CountedWrite(CountedWrite { new, count_applied, is_exact: false })
 }
 
-/// As `counted`, for a write that knows its outcome even after a lost connection.
+/// As `counted`, but the recipe must report a definite outcome even after a lost connection.
 pub(super) fn counted_exactly(new: fn(&Client) -> Calls, count_applied: fn(&TestEnv) -> usize) -> Recipe {
     Recipe::CountedWrite(CountedWrite { new, count_applied, is_exact: true })
 }

@@ -7,7 +7,10 @@
 //! write's reply, or delays a write. The session survives, so guards stay valid. `with_each_fault`
 //! also loses requests and sessions.
 //!
-//! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`).
+//! Faults affect only `env.client` (`ours`), never `env.other_client` (`theirs`). If a fault makes
+//! a call fail, `retry_once` retries the call, and `ok_unless_injected` returns `None`. Both panic
+//! on any other error. `wait_for_retries` sleeps for 12 s of virtual time, which outlasts a
+//! back-off.
 
 use std::cell::Cell;
 
@@ -19,7 +22,6 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
     let ours = new_lock(&env.client);
     let theirs = new_lock(&env.other_client);
     let rival = theirs.acquire().await.unwrap();
-    // `retry_once` retries a call if it fails because of the fault. It panics on other errors.
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
@@ -46,7 +48,7 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
 }
 
 #[test]
-fn a_lock() {
+fn a_lock_is_acquired_and_reports_its_loss() {
     with_each_refusal_or_write_fault(|env| {
         revoke_rival_then_lose_lock(env, |client| Lock::new(client, "/locks/a").unwrap())
     });
@@ -54,7 +56,7 @@ fn a_lock() {
 
 /// `node_prefix` omits the unique id by which a client recognises its node after a lost reply.
 #[test]
-fn a_lock_without_unique_names() {
+fn a_lock_without_unique_names_is_acquired_and_reports_its_loss() {
     with_each_refusal_or_write_fault(|env| {
         revoke_rival_then_lose_lock(env, |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap())
     });
@@ -64,7 +66,7 @@ fn a_lock_without_unique_names() {
 /// differ only in their numbers. After a lost reply, a contender must not adopt another one's node,
 /// or both would hold the lock.
 #[test]
-fn contenders_of_one_client_without_unique_names() {
+fn contenders_of_one_client_exclude_each_other_without_unique_names() {
     with_each_refusal_or_write_fault(async |env| {
         let lock = Lock::new(&env.client, "/a").unwrap().node_prefix("n_").unwrap();
         let holders = Cell::new(0);
@@ -83,7 +85,7 @@ fn contenders_of_one_client_without_unique_names() {
 /// With a fast handover, a waiter lists the queue in advance, while its predecessor holds the lock.
 /// Our contender is third, so that it sees its predecessor both acquire and release the lock.
 #[test]
-fn a_lock_with_a_fast_handover() {
+fn a_fast_handover_keeps_the_lock_exclusive() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
         let ours = new(&env.client);
@@ -123,7 +125,7 @@ fn a_lock_with_a_fast_handover() {
 /// A `MultiLock` needs all of its locks. It must report the loss of one, and still free the other
 /// when it is released.
 #[test]
-fn several_locks() {
+fn a_multi_lock_reports_a_loss_and_releases_its_other_lock() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = MultiLock::new(&env.client, ["/a", "/b"]).unwrap();
         let rival = Lock::new(&env.other_client, "/b").unwrap().acquire().await.unwrap();
@@ -139,9 +141,10 @@ fn several_locks() {
     });
 }
 
-/// Takes both leases, loses one and releases the other. Then waits while a rival has both.
+/// Uses a semaphore with two leases. Our client takes both, loses one and releases the other. It
+/// then waits for a lease while a rival has both.
 async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: Maximum) {
-    // The maximum, for the test that reads it from a node.
+    // Only `Maximum::Node("/max")` reads this node.
     env.other_client.create("/max", &2_i32.to_be_bytes()).await.unwrap();
     let new = |client| Semaphore::new(client, "/a", max.clone()).unwrap().layout(layout);
     let ours = new(&env.client);
@@ -169,14 +172,14 @@ async fn take_lose_and_await_leases(env: TestEnv, layout: SemaphoreLayout, max: 
 }
 
 #[test]
-fn a_semaphore() {
+fn a_semaphore_keeps_to_its_maximum() {
     with_each_refusal_or_write_fault(|env| {
         take_lose_and_await_leases(env, SemaphoreLayout::Curator, Maximum::Node("/max".into()))
     });
 }
 
 #[test]
-fn a_semaphore_in_the_layout_of_kazoo() {
+fn a_kazoo_semaphore_keeps_to_its_maximum() {
     with_each_refusal_or_write_fault(|env| take_lose_and_await_leases(env, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
 }
 
@@ -194,14 +197,14 @@ pub(crate) async fn wait_for_term(candidate: &Candidate) -> Term {
 /// Our candidate leads twice. Its first term ends when its node is deleted, and its second when it
 /// steps down. Each time, a rival must take over, and our candidate must stop leading.
 #[test]
-fn an_election() {
+fn a_rival_takes_over_when_a_term_ends() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         let first = wait_for_term(&ours).await;
         let theirs = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
         // Each term that calls `epoch` increments it exactly once, even if the call is retried.
         assert_eq!(env.retry_once(async || ours.epoch(&first, "/epochs/a").await).await, 1);
-        // `proclaim` changes the leader's data. It only has to get through the fault.
+        // `proclaim` changes the leader's data. This only checks that the call succeeds.
         env.retry_once(async || ours.proclaim(&first, b"news").await).await;
         env.delete_holder_node(first.path()).await;
         assert!(!ours.is_leading());
@@ -223,23 +226,23 @@ fn an_election() {
 }
 
 #[test]
-fn a_time_lease() {
+fn a_time_lease_has_one_holder_at_a_time() {
     with_each_fault(async |env| {
         // The wall clock stands still, so no lease expires.
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let ours = new(&env.client, "us");
         let theirs = new(&env.other_client, "them");
-        // Obtain the lease through `MultiTimeLease`, so that this recipe gets faults too. With a
-        // count of 1, it can only pick `/a/0`. A lease belongs to a holder's name, here "us", so
-        // `ours` can give it up later.
+        // `several` and `ours` manage the same lease: a `MultiTimeLease` with a count of 1 can only
+        // pick `/a/0`, and both use the holder name "us". Using both exposes both recipes to
+        // faults.
         let several = MultiTimeLease::new(&env.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(env.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
         // `Held` is a refusal: another holder has the lease.
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = env.retry_once(async || ours.give_up().await).await;
-        // Without a fault, or with only a lost reply, the client can determine the outcome of its
-        // delete. With other faults, a call can delete the lease and still fail. Its retry then
-        // finds nothing to give up, and returns false. The lease is free either way.
+        // `give_up` must return true if there was no fault, or only a lost reply. With other
+        // faults, the first call may delete the lease and still fail, so that the retry returns
+        // false.
         assert!(is_given_up || !env.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(env.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
@@ -247,7 +250,7 @@ fn a_time_lease() {
 }
 
 #[test]
-fn a_partitioner() {
+fn a_partitioner_regains_a_lost_partition() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = Partitioner::new(&env.client, "/a", ["p"]).unwrap().join("us").unwrap();
         let partition = ours.next().await.unwrap();
@@ -261,7 +264,7 @@ fn a_partitioner() {
 }
 
 #[test]
-fn a_barrier() {
+fn a_barrier_blocks_until_it_is_removed() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = Barrier::new(&env.client, "/a/b").unwrap().ephemeral();
         env.retry_once(async || ours.set().await).await;
@@ -283,7 +286,7 @@ fn a_barrier() {
 }
 
 #[test]
-fn a_double_barrier() {
+fn a_double_barrier_leaves_no_member_stuck() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
         let ours = new(&env.client);
@@ -340,7 +343,7 @@ async fn wait_and_check_node(env: &TestEnv, kept: &Kept, data: &str) -> String {
 }
 
 #[test]
-fn a_persistent_node_that_accepts_changes() {
+fn a_kept_node_can_accept_another_clients_data() {
     with_each_refusal_or_write_fault(async |env| {
         let node = KeptNode::new(&env.client, "/a/node").unwrap().mode(KeptMode::Persistent);
         let kept = node.on_change(OnChange::Accept).data("first").keep();
@@ -354,14 +357,14 @@ fn a_persistent_node_that_accepts_changes() {
 }
 
 #[test]
-fn a_node_with_a_ttl() {
+fn a_kept_node_is_refreshed_before_its_ttl_ends() {
     with_each_refusal_or_write_fault(async |env| {
         let kept = KeptNode::new(&env.client, "/a/node").unwrap().ttl(Duration::from_secs(10)).data("first").keep();
         wait_and_check_node(&env, &kept, "first").await;
         let created = kept.presence().unwrap().created;
         // This waits 12 s, longer than the TTL, so the client must have refreshed the node.
         wait_and_check_node(&env, &kept, "first").await;
-        assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
+        assert_eq!(kept.presence().unwrap().created, created, "the node expired and was recreated");
         if env.ok_unless_injected(kept.remove().await).is_some() {
             assert_eq!(env.data("/a/node"), None);
         }
@@ -369,7 +372,7 @@ fn a_node_with_a_ttl() {
 }
 
 #[test]
-fn members_of_kazoos_parties() {
+fn a_member_of_a_kazoo_party_has_exactly_one_node() {
     with_each_fault(async |env| {
         for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
             let member = Group::new(&env.client, "/a").unwrap().layout(layout).join("us", b"").unwrap();
@@ -383,17 +386,17 @@ fn members_of_kazoos_parties() {
 }
 
 #[test]
-fn the_configuration_of_the_ensemble() {
+fn following_the_ensemble_sets_a_watch() {
     with_each_fault(async |env| {
         env.retry_once(async || env.client.follow_ensemble().await).await;
         env.wait_for_retries().await;
         // The only node that this client can be watching is `/zookeeper/config`.
-        assert_eq!(env.client.metrics().watches, 1, "the configuration is followed");
+        assert_eq!(env.client.metrics().watches, 1, "the client must watch the configuration");
     });
 }
 
 #[test]
-fn the_list_of_services() {
+fn discovery_lists_the_services() {
     with_each_fault(async |env| {
         ensure_path(&env.other_client, "/a/search", None).await.unwrap();
         let discovery = discovery::Discovery::new(&env.client, "/a").unwrap();
@@ -404,7 +407,7 @@ fn the_list_of_services() {
 /// A server withholds watch events for nodes that the client may not read, so recipes recheck their
 /// nodes periodically. This turns the rechecks on (every 8 s), so that they get faults too.
 #[test]
-fn checks_for_withheld_events() {
+fn periodic_rechecks_recover_from_faults() {
     with_faults_and_rechecks(Duration::from_secs(8), async |env| {
         env.other_client.create("/a/b", b"first").parents().await.unwrap();
         let node = NodeCache::new(&env.client, "/a/b").unwrap();

@@ -11,8 +11,8 @@
 //! * The server applies a write, but the reply is lost.
 //! * A *late write*: the server stalls, and applies the write after the client has disconnected.
 //!
-//! None of them drops a write, so tests expect to find it on the server even after `Unknown`. Only
-//! `with_each_fault` also drops requests and expires the session.
+//! None of these faults loses a write in transit, so tests expect the write on the server even
+//! after `Unknown`. `with_each_fault` injects further faults: lost requests and session expiries.
 
 use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;
@@ -37,7 +37,7 @@ impl TestEnv {
 
     /// Checks that a node exists exactly if its create succeeded. An error that leaves the outcome
     /// unknown is allowed only after a lost connection.
-    fn expect_created<T>(&self, path: &str, result: Result<T, Error>) {
+    fn expect_result_matches_node<T>(&self, path: &str, result: Result<T, Error>) {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
             assert!(self.has_lost_connection());
         } else {
@@ -53,14 +53,16 @@ pub(crate) fn settings(value: &'static str) -> Settings {
 }
 
 #[test]
-fn an_update() {
+fn an_update_creates_sets_and_deletes_a_node() {
     with_each_refusal_or_write_fault(async |env| {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
             let outcome = env.retry_once(async || update(&env.client, "/a/b", |_| change.clone()).await).await;
             env.expect_eventually_applied(outcome).await;
-            // `env.data` returns the server's data. A missing node must match `Delete`, and an
-            // existing one the `Set` of its data.
-            assert_eq!(env.data("/a/b").map_or(Change::Delete, Change::Set), change);
+            let change_on_server = match env.data("/a/b") {
+                Some(data) => Change::Set(data),
+                None => Change::Delete,
+            };
+            assert_eq!(change_on_server, change);
         }
         let declined = env.retry_once(async || update(&env.client, "/a/b", |_| Change::None).await).await;
         assert_eq!(declined, Outcome::NotApplied(Reason::Declined));
@@ -68,7 +70,7 @@ fn an_update() {
 }
 
 #[test]
-fn additions_that_share_a_write() {
+fn combined_additions_are_applied_together_or_not_at_all() {
     with_each_refusal_or_write_fault(async |env| {
         let number = AtomicNumber::new(&env.client, "/a").unwrap();
         let add = async |delta| env.retry_once(async || number.add(delta).await).await;
@@ -83,7 +85,8 @@ fn additions_that_share_a_write() {
             }
             // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
             // added.
-            assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
+            let is_in_total = total & delta != 0;
+            assert!(is_in_total || outcome == Outcome::Unknown, "{total}, {outcome:?}");
             env.expect_applied_or_unknown(outcome);
         }
         // The additions share one write, so both are applied or neither is. This test does not wait
@@ -93,14 +96,14 @@ fn additions_that_share_a_write() {
 }
 
 #[test]
-fn a_transaction() {
+fn a_transaction_moves_data_exactly_once() {
     with_each_refusal_or_write_fault(async |env| {
         env.other_client.create("/from", b"job").await.unwrap();
         let move_job = async |nodes: &mut Transaction| {
-            // The commit must also verify that this node, whose parent is missing too, is still
-            // absent.
+            // Reading a missing node makes the commit verify that it is still missing. Here, its
+            // parent is missing too.
             assert_eq!(nodes.read("/missing/too").await?, None);
-            let job = nodes.read("/from").await?.expect("it is moved once");
+            let job = nodes.read("/from").await?.expect("the job must not have been moved yet");
             nodes.write("/to", job)?;
             nodes.delete("/from")
         };
@@ -115,7 +118,7 @@ fn a_transaction() {
 }
 
 #[test]
-fn writes_of_a_shared_value_and_a_shared_map() {
+fn shared_value_and_map_writes_reach_the_server() {
     with_each_refusal_or_write_fault(async |env| {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap();
         let outcome = env.retry_once(async || value.set_if_missing(&"first".into()).await).await;
@@ -134,7 +137,7 @@ fn writes_of_a_shared_value_and_a_shared_map() {
 /// `unique_writes` declares that no other client writes the same bytes. After a lost reply, the
 /// client can therefore recognize its own write, and must report `Applied` rather than `Unknown`.
 #[test]
-fn unique_writes_of_a_shared_value_and_a_shared_map() {
+fn unique_writes_are_confirmed_after_a_lost_reply() {
     with_each_refusal_or_write_fault(async |env| {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap().unique_writes();
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap().unique_writes();
@@ -150,8 +153,8 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
     });
 }
 
-/// Publishes two releases of two settings each. A `batch` of 1 needs several transactions for each.
-/// A *draft* is a release that is not completely written yet.
+/// Publishes two releases (versions of a configuration) of two settings each. With a `batch` of 1,
+/// writing a release takes several transactions.
 async fn publish_two_releases(env: TestEnv, batch: usize) {
     // `ours` publishes under faults, and `keep(1)` makes it delete the previous release. `theirs`
     // is a subscriber on a client that gets no faults.
@@ -168,7 +171,7 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
         env.expect_applied_or_unknown(outcome);
         env.wait_for_retries().await;
         assert_eq!(theirs.current().value(), Some(&settings(value)));
-        assert_eq!(env.children("/a/releases").len(), 1, "neither an old release nor a draft is left");
+        assert_eq!(env.children("/a/releases").len(), 1, "an old or partly written release is left");
     }
     // Expose `list` and `switch_to` to faults too. The only release left is the current one.
     let names = env.retry_once(async || ours.list().await).await;
@@ -177,12 +180,12 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
 }
 
 #[test]
-fn small_releases() {
+fn a_small_release_replaces_the_previous_one() {
     with_each_refusal_or_write_fault(|env| publish_two_releases(env, 10));
 }
 
 #[test]
-fn releases_of_several_transactions() {
+fn a_multi_transaction_release_replaces_the_previous_one() {
     with_each_refusal_or_write_fault(|env| publish_two_releases(env, 1));
 }
 
@@ -192,7 +195,7 @@ fn bulk_writes() {
         let paths = ["/a", "/b", "/c"];
         let mut writes = BulkWrites::new(&env.client, paths.map(|path| Op::create(path, b"")));
         for path in paths {
-            env.expect_created(path, writes.next().await.unwrap().result);
+            env.expect_result_matches_node(path, writes.next().await.unwrap().result);
         }
     });
 }
@@ -201,7 +204,7 @@ fn bulk_writes() {
 fn batched_writes() {
     with_each_fault(async |env| {
         let batcher = WriteBatcher::new(&env.client);
-        let write = async |path: &str| env.expect_created(path, batcher.write(Op::create(path, b"")).await);
+        let write = async |path: &str| env.expect_result_matches_node(path, batcher.write(Op::create(path, b"")).await);
         // A write that fails must not affect the others in its batch.
         let fail = async { assert!(batcher.write(Op::delete("/missing", None)).await.is_err()) };
         zip(zip(write("/a"), write("/b")), zip(fail, write("/c"))).await;

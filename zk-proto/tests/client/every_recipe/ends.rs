@@ -65,7 +65,8 @@ async fn check_end_is_reported(env: &TestEnv, recipe: &Recipe, cause: Cause, mom
             assert!(env.expect_completes((recipe.acquire)(client)).await.is_err());
         }
         Recipe::Watching(recipe) => {
-            // A recipe such as a cache. Its view of this valid text must become unreliable.
+            // A recipe such as a cache. Once the client has ended, its view must not claim to be
+            // fresh.
             (recipe.write)(&env.other_client, "good").await;
             let follow = || {
                 let view = (recipe.follow)(client);
@@ -103,8 +104,11 @@ async fn check_end_is_reported(env: &TestEnv, recipe: &Recipe, cause: Cause, mom
     }
 }
 
-/// Makes three causes end the client: `Expire` starts no new session, `FailAuth` has credentials to
-/// refuse, and `GiveUp` has a time limit.
+/// Configures the client so that every `Cause` ends it:
+///
+/// * `Expire` needs a client that starts no new session.
+/// * `FailAuth` needs credentials that the server can refuse.
+/// * `GiveUp` needs a time limit.
 fn configure(builder: Builder) -> Builder {
     builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
 }
@@ -122,7 +126,7 @@ async fn end_client(env: &TestEnv, cause: Cause) {
         }
         Cause::FailAuth => {
             env.refuse_all(&[OpCode::Auth], ErrorCode::AuthFailed);
-            // This also heals a cut network.
+            // Force a new handshake. If the network was cut, this call also restores it.
             env.drop_connection().await;
         }
         Cause::GiveUp => env.cut_network(),

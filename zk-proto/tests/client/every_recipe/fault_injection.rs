@@ -134,15 +134,16 @@ fn run_plan<F: Future<Output = ()>>(
         script(env.clone()).await;
         env.wait_for_retries().await;
         if env.has_late_write() {
-            // Recipes keep the ephemeral nodes that guard against a late write for at least 40 s
-            // (`LONGEST_STALL`), even if `late_write_wait` is shorter.
+            // To guard against a late write, a recipe may create ephemeral nodes. It keeps them for
+            // at least 40 s, the longest stall that the client assumes. Wait until they are
+            // deleted.
             env.sleep_ms(40_000).await;
         }
 
-        assert_eq!(env.faults().len(), planned, "every planned fault was injected");
+        assert_eq!(env.faults().len(), planned, "not every planned fault was injected");
         let has_new_session = env.client.session() != session;
         assert_eq!(has_new_session, env.has_lost_session());
-        assert_eq!(env.ephemerals(), [""; 0], "nodes are left");
+        assert_eq!(env.ephemerals(), [""; 0], "ephemeral nodes are left");
         assert_eq!(env.client.metrics().undeleted_nodes, 0);
         env.requests()
     };
@@ -190,13 +191,14 @@ fn refusals(request: &Request) -> Vec<Fault> {
         faults.push(Fault::Refuse(ErrorCode::NotReadOnly));
     }
     faults.extend(node_refusals(request.op).iter().copied().map(Fault::Refuse));
+    // In a `multi`, the server can refuse any single operation.
     for (index, op) in request.entries.iter().enumerate() {
         faults.extend(node_refusals(*op).iter().map(|code| Fault::RefuseEntry(index, *code)));
     }
     faults
 }
 
-/// Returns the codes that depend on the node of an operation.
+/// Returns the errors that a node's ACL or quota can cause for `op`.
 fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
     use OpCode::*;
     match op {
@@ -206,6 +208,7 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
     }
 }
 
+/// Returns the client's [`Error`], which a recipe may have wrapped in its own error type.
 fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     if let Some(EpochError::Client(error)) = error.downcast_ref() {
         return Some(error);
@@ -259,14 +262,14 @@ impl TestEnv {
         matches!(self.faults()[..], [Fault::Disconnect(Lost::RequestHeldByStall)])
     }
 
-    /// Makes a call, and once more if a fault has made it fail. The second must succeed.
+    /// Makes a call, and retries it if an injected fault has made it fail. The retry must succeed.
     pub(super) async fn retry_once<T, E: Into<Box<dyn StdError>>>(
         &self,
         mut call: impl AsyncFnMut() -> Result<T, E>,
     ) -> T {
         match self.ok_unless_injected(call().await) {
             Some(value) => value,
-            None => call().await.map_err(Into::into).expect("the fault happens only once"),
+            None => call().await.map_err(Into::into).expect("the retry must succeed, because the fault does not recur"),
         }
     }
 }

@@ -17,13 +17,14 @@ use super::{
 };
 use crate::prelude::*;
 
-/// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
-/// below its own path, missing ancestors aside.
+/// Runs the scripts of a recipe with each fault. Also checks that the recipe writes only within its
+/// `allowed_roots`, apart from creating their ancestors.
 ///
 /// `name` is the recipe's entry in `list.rs`. It selects the few exceptions in this file.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // In this test case, a plain `ensure_path` creates the other member's node. If that write were
-    // applied late, it could bring the node back after its deletion, which no recipe can prevent.
+    // The setup of `leaving_a_double_barrier` fakes a second barrier member with a plain
+    // `ensure_path`. Applied late, that write could recreate the member's node after its deletion.
+    // No recipe can prevent that.
     let supports_late_writes = name != "leaving_a_double_barrier";
     if supports_late_writes {
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
@@ -38,7 +39,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         Recipe::Watching(recipe) => run_with_faults(async |env| follow_changes(env, recipe).await),
         Recipe::KeptNode(keep) => [
             run_with_faults(async |env| keep_and_remove(env, keep(&env.client)).await),
-            run_with_faults(async |env| keep_for_a_moment(env, keep(&env.client)).await),
+            run_with_faults(async |env| update_and_drop_during_creation(env, keep(&env.client)).await),
         ]
         .concat(),
         Recipe::Waiting(recipe) => run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
@@ -52,7 +53,7 @@ fn assert_writes_match_allowed_roots(name: &str, written: &[String]) {
     for path in written {
         let is_in_root = allowed_roots(name).iter().any(|root| is_within(path, root));
         let is_ancestor_of_root = allowed_roots(name).iter().any(|root| is_within(root, path));
-        assert!(is_in_root || is_ancestor_of_root, "{path}");
+        assert!(is_in_root || is_ancestor_of_root, "{path} is outside the allowed roots");
     }
     for root in allowed_roots(name) {
         assert!(written.iter().any(|path| is_within(path, root)), "nothing was written at {root}");
@@ -138,7 +139,8 @@ async fn block_after_other_client(env: &TestEnv, recipe: &Waiting) {
     (recipe.block)(&env.other_client).await.unwrap();
     let while_blocked = env.recipe_nodes();
     (recipe.block)(&env.client).await.unwrap();
-    // True for a barrier, but not for a queue, which gets a second item.
+    // The check applies only if both clients have written the same nodes, as with a barrier. In a
+    // queue, the second `block` adds another item instead.
     let both_wrote_same_nodes = env.recipe_nodes() == while_blocked && !while_blocked.is_empty();
     if !both_wrote_same_nodes {
         return;
@@ -215,7 +217,7 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     let rival = env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client);
     env.wait_for_retries().await;
     // If the fault has ended our session, the rival has rightly taken over.
-    assert_ne!(holder.reports_held(), rival.is_finished(), "exactly one holds");
+    assert_ne!(holder.reports_held(), rival.is_finished(), "exactly one client must be the holder");
     assert!(holder.reports_held() || env.has_lost_session());
     drop(holder);
     env.expect_completes(rival).await.unwrap();
@@ -261,7 +263,7 @@ async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
     keeper.set_text("mine too");
     let path = env.expect_kept_node(&*keeper).await;
     assert!(String::from_utf8_lossy(&env.data(&path).unwrap()).contains("mine too"));
-    assert!(env.czxid(&path) == created || env.has_lost_session(), "it was replaced");
+    assert!(env.czxid(&path) == created || env.has_lost_session(), "the node was recreated, not updated");
 
     if env.ok_unless_injected(keeper.remove().await).is_some() {
         assert!(env.data(&path).is_none(), "{path} is left");
@@ -270,14 +272,14 @@ async fn keep_and_remove(env: &TestEnv, keeper: Box<dyn Keeper>) {
 
 /// Changes the data and drops the handle while a fault may still delay the node's creation. The
 /// assertion is that of `with_each_fault`: no ephemeral node is left.
-async fn keep_for_a_moment(env: &TestEnv, keeper: Box<dyn Keeper>) {
+async fn update_and_drop_during_creation(env: &TestEnv, keeper: Box<dyn Keeper>) {
     env.sleep_ms(1).await;
     keeper.set_text("mine too");
     env.sleep_ms(1).await;
 }
 
-/// Checks that `wait` does not succeed before the other client calls `unblock`. Runs in which the
-/// waiter loses its session, and with it any ephemeral node, only have to finish.
+/// Checks that `wait` does not succeed before the other client calls `unblock`. If the waiter loses
+/// its session, and so its ephemeral nodes, this only checks that `wait` does not hang.
 async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     (recipe.block)(&env.other_client).await.unwrap();
     let waiter = env.spawn((recipe.wait)(&env.client));
@@ -285,7 +287,7 @@ async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     let ended_while_blocked = waiter.is_finished();
     (recipe.unblock)(&env.other_client).await.unwrap();
     if env.ok_unless_injected(waiter.await).is_some() {
-        assert!(!ended_while_blocked || env.has_lost_session(), "it has not waited");
+        assert!(!ended_while_blocked || env.has_lost_session(), "`wait` succeeded before `unblock`");
     }
 }
 
@@ -310,14 +312,14 @@ async fn check_write_count(env: &TestEnv, name: &str, recipe: &CountedWrite) {
     let only_fault_is_disconnect = env.faults().len() == 1 && env.has_lost_connection() && !env.has_lost_session();
     // An *exact* recipe promises to find out whether its write was applied despite a disconnect.
     if recipe.is_exact && only_fault_is_disconnect {
-        // To be certain, the recipe must rule out that a stalled write is applied later. A version
-        // check can do that, but the first write of `unique_updates` is a create, which has none.
-        // It could succeed whenever the node is missing again, so its outcome stays unknown.
+        // The first write of `unique_updates` is a create, which has no version check. If a stalled
+        // server holds it back, it can still succeed whenever the node is missing again. So the
+        // recipe cannot know its outcome.
         let is_first_exempt = name == "unique_updates" && env.has_late_write();
         if !is_first_exempt {
-            assert_eq!(first, Applied::Yes, "the client can find out what was lost");
+            assert_eq!(first, Applied::Yes, "an exact recipe must confirm its write");
         }
-        assert_eq!(second, Applied::Yes, "the client can find out what was lost");
+        assert_eq!(second, Applied::Yes, "an exact recipe must confirm its write");
     }
 
     let (their_result, our_result) = zip(their_write(), our_write()).await;
@@ -354,5 +356,8 @@ fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
 fn assert_count_matches(applied_on_server: usize, reported: &[Applied]) {
     let min = reported.iter().filter(|applied| **applied == Applied::Yes).count();
     let max = reported.iter().filter(|applied| **applied != Applied::No).count();
-    assert!((min..=max).contains(&applied_on_server), "{applied_on_server} effects, not {min} to {max}");
+    assert!(
+        (min..=max).contains(&applied_on_server),
+        "{applied_on_server} writes were applied, expected {min} to {max}"
+    );
 }

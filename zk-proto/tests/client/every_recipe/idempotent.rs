@@ -62,7 +62,7 @@ fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
 }
 
 #[test]
-fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
+fn an_unconditional_set_returns_the_stat_after_its_late_copy() {
     with_each_write_applied_late(async |env| {
         env.other_client.create("/a", b"").await.unwrap();
 
@@ -133,8 +133,8 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
 fn an_answered_write_is_sent_once_and_a_sequential_create_is_never_sent() {
     run(async |env| {
         let missing = env.client.delete("/a").idempotent().detailed().await.unwrap_err();
-        // Each resend would create another node, so the client rejects this without sending it. The
-        // message suggests alternatives.
+        // Each resend would create another node, so the client rejects this call without sending
+        // it. The error suggests alternatives, such as the `KeptNode` recipe.
         let sequential = env.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
 
         assert_eq!(missing.to_string().as_str(), "delete \"/a\": no such node");
@@ -145,8 +145,9 @@ fn an_answered_write_is_sent_once_and_a_sequential_create_is_never_sent() {
 
 #[test]
 fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
-    // If the request is lost, "theirs" is version 1, which proves that ours was never applied. If
-    // the reply is lost, "theirs" is version 2, and the client cannot tell who wrote version 1.
+    // Our write expects version 0, so its resend fails, and the client reads the node:
+    // * After a lost request, "theirs" is version 1, which proves that ours was never applied.
+    // * After a lost reply, "theirs" is version 2, and the client cannot tell who wrote version 1.
     for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
         run(async |env| {
             env.other_client.create("/a", b"").await.unwrap();
@@ -176,7 +177,8 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
             let (deleted, created) =
                 zip(delete, env.other_client.multi().create("/a", b"").op(extra_op).into_future()).await;
 
-            assert_eq!((deleted, created.err()), (Err(Error::Lost), None));
+            assert_eq!(deleted, Err(Error::Lost));
+            assert_eq!(created.err(), None);
         });
     }
 }
@@ -297,7 +299,8 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
         let set = env.client.set_data("/", b"").idempotent().into_future();
         let (set, created) = zip(set, env.client.create("/a", b"").idempotent().into_future()).await;
 
-        assert_eq!((set.err(), created.err()), (Some(Error::LostRepeatedly { connections: 4 }), None));
+        assert_eq!(set.err(), Some(Error::LostRepeatedly { connections: 4 }));
+        assert_eq!(created.err(), None);
     });
 }
 
@@ -320,10 +323,10 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
     });
 }
 
-/// If the connection breaks again after a resend, the resent write may be what breaks it. The
-/// client eventually sends such a *suspect* alone, so suspecting a whole burst would cost one round
-/// trip per write. It therefore suspects only the likeliest causes: the 32 oldest resent writes,
-/// and the largest.
+/// If the connection breaks again after a resend, one of the resent writes may be the cause. To
+/// find it, the client marks writes as *suspects*, and eventually sends each suspect alone. That
+/// costs a round trip per suspect, so the client marks only the likeliest causes: the 32 oldest
+/// resent writes, and the largest one.
 #[test]
 fn repeated_disconnects_make_only_a_few_writes_of_a_burst_suspects() {
     run(async |env| {

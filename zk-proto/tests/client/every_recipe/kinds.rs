@@ -91,7 +91,11 @@ pub(super) trait Holder: Queries {
 
 type Release = LocalFuture<'static, Result<(), Error>>;
 
-/// `also_returns_on_loss` names a method besides `lost` and `changed` that a loss must end.
+/// Implements [`Holder`] for lock-like guards. Each field names a method of the guard:
+///
+/// * `node` returns the path of its node.
+/// * `release` releases it.
+/// * `also_returns_on_loss` must complete when the guard is lost, as `lost` and `changed` do.
 macro_rules! impl_holder {
     ($($guard:ty { node: $node:ident, release: $release:ident $(, also_returns_on_loss: $also:ident)? })*) => {$(
         impl Holder for $guard {
@@ -132,7 +136,8 @@ impl_holder! {
 
 impl Holder for MultiLockGuard {
     fn node(&self) -> String {
-        self.iter().next().unwrap().1.node()
+        let (_, first_guard) = self.iter().next().unwrap();
+        first_guard.node()
     }
 
     fn reports_held(&self) -> bool {
@@ -183,21 +188,25 @@ impl Holder for (Candidate, Term) {
 /// An owned partition, and its owner's membership. Delegates to the partition's lock guard.
 impl Holder for (Partition, Share) {
     fn node(&self) -> String {
-        self.0.held().node()
+        let (partition, _) = self;
+        partition.held().node()
     }
 
     fn reports_held(&self) -> bool {
-        self.0.held().reports_held()
+        let (partition, _) = self;
+        partition.held().reports_held()
     }
 
     fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
-        self.0.held().write()
+        let (partition, _) = self;
+        partition.held().write()
     }
 
     fn wait_for_loss(&self) -> LocalFuture<'_> {
-        Box::pin(async {
-            self.0.held().wait_for_loss().await;
-            assert!(matches!(self.0.ended().await, PartitionEnd::Lost(_)));
+        let (partition, _) = self;
+        Box::pin(async move {
+            partition.held().wait_for_loss().await;
+            assert!(matches!(partition.ended().await, PartitionEnd::Lost(_)));
         })
     }
 
@@ -253,7 +262,7 @@ pub(super) trait Keeper {
     /// Awaits every method of the handle that reports the end of the client.
     fn wait_for_end(&self) -> LocalFuture<'_>;
 
-    /// Puts another text into the data.
+    /// Changes the node's data, so that it contains `text`.
     fn set_text(&self, text: &'static str);
 
     fn remove(self: Box<Self>) -> Release;

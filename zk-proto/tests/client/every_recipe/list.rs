@@ -156,8 +156,8 @@ recipes! {
     group_events: watching_data("/a/b", |client| view_from_events!(
         Group::new(client, "/a").unwrap().members().unwrap(),
         |event, text, is_stale| match event {
-            GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => {
-                *text = Some(one.payload);
+            GroupEvent::Joined(member) | GroupEvent::Updated(member) | GroupEvent::Rejoined(member) => {
+                *text = Some(member.payload);
             }
             GroupEvent::Left(_) => *text = None,
             GroupEvent::Synced => *is_stale = false,
@@ -169,7 +169,7 @@ recipes! {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
         view_from_snapshots!(directory, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), view.iter().find_map(|one| one.address.as_ref())),
+            state: |view| ViewState::new(view.is_stale(), view.iter().find_map(|instance| instance.address.as_ref())),
             also_ends: synced,
         })
     });
@@ -178,7 +178,7 @@ recipes! {
         let provider = directory.provider(Strategy::Random);
         view_from_snapshots!(directory, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), provider.pick().and_then(|one| one.address.clone())),
+            state: |view| ViewState::new(view.is_stale(), provider.pick().and_then(|picked| picked.address.clone())),
         })
     });
     followed_release: watching(
@@ -191,12 +191,12 @@ recipes! {
             let is_unreliable = |view: &ReleaseView<_>| view.is_stale() || view.rejected().is_some();
             view_from_snapshots!(release, {
                 snapshot_method: current,
-                state: |view| ViewState::new(is_unreliable(&view), view.value().map(|all| &all["a"])),
+                state: |view| ViewState::new(is_unreliable(&view), view.value().map(|settings| &settings["a"])),
                 also_ends: ready,
             })
         },
     );
-    // The node is named like a candidate's. As the only one, it counts as the leader.
+    // The writer fakes the node of an election's only candidate, so its data is the leader's.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
 
     // Recipes that keep a node alive. They must restore it after a deletion or an overwrite.
@@ -222,12 +222,12 @@ recipes! {
         async |client| discard_value(Barrier::new(&client, "/a")?.remove().await),
     );
     entering_a_double_barrier: waiting(
-        // Without other members, the waiter is only one of the two that the barrier needs.
+        // Remove all members, so that the waiter is alone in a barrier that needs two.
         async |client| discard_value(delete_recursive(&client, "/a").await),
         async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
-            // Enter as a Curator client does: the last member creates `ready`. If the waiter has no
-            // node yet, it will be the last one itself.
+            // Fake a second member that follows Curator's protocol: the last member to enter
+            // creates `ready`. If the waiter has not entered yet, it will create `ready` itself.
             client.create("/a/other", b"").parents().await?;
             if client.get_children("/a").await?.0.len() == 2 {
                 client.create("/a/ready", b"").await?;
@@ -363,7 +363,7 @@ fn leader_view(client: &Client) -> View {
     let wait_for_end = move || {
         let observation = for_waiter.clone();
         Box::pin(async move {
-            // Stops at `Over`, when the client has ended, or at `Refused`.
+            // Loops until `Observed::Over` (the client has ended) or `Observed::Refused`.
             while let known @ (Observed::Unknown | Observed::Nobody | Observed::Leader(_)) = observation.now() {
                 observation.changed(&known).await;
             }
@@ -389,10 +389,10 @@ fn increasing_id_calls(client: &Client) -> Calls {
     calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
         Ok(id) => {
             let previous = last.replace(id);
-            assert!(id > previous, "{id} was given before");
+            assert!(id > previous, "id {id} is not above the previous id {previous}");
             Ok(())
         }
-        // The correct answer after a suite has restored a backup or deleted the counter.
+        // This error is expected after a test has restored a backup or deleted the counter.
         Err(NumberError::WentBack { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     })
@@ -451,8 +451,11 @@ fn calls_that_add(client: &Client, effect: Effect) -> Calls {
 /// different data.
 fn calls_that_append(update: Update) -> Calls {
     calls(update, async |update| {
-        let byte = [update.client().session().map_or(0, |session| session.0.to_le_bytes()[0])];
-        let append = |found: Option<&Found>| Change::set([found.map_or(&[][..], |found| &found.data), &byte].concat());
+        let session_byte = update.client().session().map_or(0, |session| session.0.to_le_bytes()[0]);
+        let append = |found: Option<&Found>| {
+            let old_data = found.map_or(&[][..], |found| &found.data);
+            Change::set([old_data, &[session_byte]].concat())
+        };
         require_applied(update.run(append).await?)
     })
 }

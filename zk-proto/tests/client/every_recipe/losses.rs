@@ -1,4 +1,5 @@
-//! A holder learns in time that it has lost its guard, and checking for that has no side effects.
+//! A holder learns in time that it has lost its guard. Checking for that has no side effects,
+//! except that a lock's `lost` method releases the node.
 //!
 //! A [`Query`] is a method that reports whether a guard is still held, such as `status` or `lost`.
 //! For example, a lock holder calls `status` throughout an outage. That must report the loss before
@@ -8,7 +9,7 @@
 //!
 //! * A `Getter` returns at once.
 //! * A `Wait` is a future that completes at the loss.
-//! * `Lost`, a lock's `lost`, also releases the guard's node. It is the only one with an effect.
+//! * `Lost` is a lock's `lost` method: a `Wait` that also releases the guard's node.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`. Its
 //! session timeout is 10 s.
@@ -60,7 +61,7 @@ struct Effects {
     has_node: bool,
 }
 
-/// Runs each cause once without a query and once with each, and compares the effects on the server.
+/// For each cause, compares the effects on the server of each query with those of a baseline run.
 /// Skips recipes that do not have one holder at a time.
 pub(super) fn check(name: &str, recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
@@ -80,7 +81,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
             let _label = PrintOnPanic(format!("{cause:?}, {}", query.name));
             let effects = case.run(Some(index));
             if query.releases_node && cause.node_survives() {
-                // The baseline has kept the node, so it is `lost` that must delete it.
+                // The node survives in the baseline, so its absence shows that `lost` deleted it.
                 assert!(!effects.has_node);
             } else {
                 assert_eq!(effects, baseline);

@@ -1,7 +1,8 @@
 //! Each [kind of recipe](Recipe) recovers when an operator deletes or overwrites its nodes by hand.
 //!
 //! Tests run against an in-memory server in virtual time. Every recipe keeps its nodes at and below
-//! `/a`. How many it has is unknown, so each check returns whether the node to damage existed.
+//! `/a`. Each run damages the next node. The `check_*` functions return false when there is no such
+//! node, which ends the series of runs.
 
 use super::{
     PrintOnPanic,
@@ -27,7 +28,7 @@ impl Damage {
     /// Damages the nodes from a new client, and gives the recipe 12 s to react. Returns false,
     /// without damaging anything, if the index is past the recipe's last node.
     async fn apply(self, env: &TestEnv) -> bool {
-        // Events of one transaction may reach a client one by one.
+        // Deliver a transaction's watch events one by one, as a real network may.
         env.deliver_frames_singly();
         let operator = env.new_client();
         let mut nodes = env.recipe_nodes();

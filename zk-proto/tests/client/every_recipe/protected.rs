@@ -13,9 +13,11 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
     client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
 }
 
-/// As [`TestEnv::ok_unless_injected`], but also accepts `Error::Lost` if the create's reply was
-/// lost and the server then refused the search for the node. Throttling is the exception, because
-/// the client must retry such a search itself.
+/// Returns `None` if an injected fault explains the call's error, and panics on any other error.
+///
+/// After a lost reply, the client searches for its node. If the server refuses that search, the
+/// call may fail with `Error::Lost`. It must not if the search was only throttled, because the
+/// client must retry such a search itself.
 fn ok_unless_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
     match (result, &env.faults()[..]) {
         (Err(Error::Lost), [Fault::Disconnect(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
@@ -68,7 +70,7 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
             let owner = created.map(|(_, stat)| stat.ephemeral_owner).ok();
             assert_ne!(owner, Some(first));
             if is_bound {
-                assert_eq!(owner, None, "the call fails");
+                assert_eq!(owner, None, "the call must fail");
                 assert_eq!(env.ephemerals().len(), 0);
             } else {
                 assert_eq!(owner, env.client.session(), "the node belongs to the new session");
@@ -176,8 +178,8 @@ fn missing_nodes_are_reported_or_created_as_for_a_plain_create() {
     });
 }
 
-/// If the session ended before the reply, such a node would stay, unknown to any client. The error
-/// recommends the recipe that can create persistent nodes exactly once.
+/// If the session ended before the reply, a non-ephemeral node would stay, unknown to any client.
+/// The error recommends an exact `Queue`, which can create persistent nodes exactly once.
 #[test]
 fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
     run(async |env| {
@@ -205,7 +207,7 @@ fn a_create_fails_after_causing_four_disconnects() {
 }
 
 #[test]
-fn a_call_that_times_out_unsent_says_so_and_costs_no_request() {
+fn a_call_that_times_out_while_disconnected_is_never_sent() {
     run(async |env| {
         let call = || env.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
 
@@ -244,7 +246,8 @@ fn a_default_acl_is_chosen_by_the_path_without_the_prefix() {
         async |env| {
             let (path, _) = create_slot(&env.client).await.unwrap();
 
-            assert_eq!([&env.acls_by_path()[&path], &env.acls_by_path()["/a"]], [&Acl::read_only(), &Acl::open()]);
+            assert_eq!(env.acls_by_path()[&path], Acl::read_only());
+            assert_eq!(env.acls_by_path()["/a"], Acl::open());
         },
     );
 }

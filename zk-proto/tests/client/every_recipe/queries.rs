@@ -90,8 +90,8 @@ impl Queries for (Candidate, Term) {
     }
 }
 
-/// A partition has the methods of the lock guard that it holds, and `ended`. The `Share` that it
-/// came from is only kept alive.
+/// A partition's queries are those of its lock guard, plus `ended`. The `Share` is the owner's
+/// group membership. It has no queries, but dropping it would leave the group.
 impl Queries for (Partition, Share) {
     fn queries(&self) -> Vec<NamedQuery<'_>> {
         let (partition, _) = self;

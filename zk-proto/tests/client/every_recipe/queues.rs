@@ -20,7 +20,7 @@ use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;
 
 impl TestEnv {
-    /// Calls `put`, again if the item was not stored, and checks that `path` gains exactly one
+    /// Calls `put`, and retries if the item was not stored. Checks that `path` gains exactly one
     /// child.
     async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
@@ -113,7 +113,7 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
 /// A take deletes the item's node. After a lost reply, a missing node does not show which consumer
 /// has deleted it. The take may then return the item as `Taken::Unknown`.
 #[test]
-fn a_take_says_whether_it_has_the_item() {
+fn the_result_of_a_take_matches_the_queue() {
     for is_exact in [false, true] {
         with_each_fault(async |env| {
             assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(Put::Done));
@@ -124,7 +124,7 @@ fn a_take_says_whether_it_has_the_item() {
 
             env.wait_for_retries().await;
             match taken {
-                // A receipt resolves a single fault, unless the session has expired.
+                // With receipts, only an expiry or a second fault may leave the outcome unknown.
                 Some(Taken::Unknown(_)) if is_exact => assert!(env.has_lost_session() || env.faults().len() > 1),
                 Some(Taken::Unknown(_)) => assert!(env.has_lost_connection()),
                 // Any other result is certain: the item has left the queue only if the take has
@@ -149,14 +149,14 @@ fn a_dropped_take_puts_its_item_back() {
         while !env.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
                 // The item was not deleted before this poll, so the take can only have failed.
-                assert!(env.ok_unless_injected(result).is_none(), "the item was still there");
+                assert!(env.ok_unless_injected(result).is_none(), "the take returned an item that it has not deleted");
                 break;
             }
             env.sleep_ms(1).await;
         }
         drop(take);
         env.wait_for_retries().await;
-        assert_eq!(env.children("/a").len(), 1, "the item is back");
+        assert_eq!(env.children("/a").len(), 1, "the item must be back in the queue");
     });
 }
 
@@ -251,17 +251,17 @@ fn competing_workers_claim_different_items() {
 
         assert_ne!(one.item().data(), two.item().data());
         assert_eq!(env.children("/a/taken").len(), 2);
-        // The loser does not know which items are still free. To find one in a single round trip,
-        // it pipelines a transaction for each: check the item, create its claim, create a marker
-        // node. All use the same marker path. So once one succeeds, the later ones fail.
+        // Check that the workers did collide. The loser then tries several items in one round trip,
+        // with one transaction per item: check the item, create its claim, create a marker node.
+        // The transactions share the marker's path, so at most one of them succeeds.
         if env.faults().is_empty() {
             assert!(env.has_sent_multi(&[Check, Create2, Create2]));
         }
     });
 }
 
-/// A worker that has a cached child list, and last saw few claims, tries the first item without
-/// listing the claims. The later rounds inject faults into that fast path.
+/// If a worker has cached the list of items, and last saw few claims, it tries to claim the first
+/// item without listing the claims. The later takes below expose that fast path to faults.
 #[test]
 fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {
     with_each_refusal_or_write_fault(async |env| {
@@ -306,7 +306,7 @@ fn competing_consumers_take_different_items_in_order() {
         assert!(env.children("/a").len() == 4 || env.has_lost_connection());
         // Even under contention, a plain queue must create no helper node such as `/a-receipts`.
         let mut all_paths = env.acls_by_path().into_keys();
-        assert!(all_paths.all(|path| !path.starts_with("/a-")), "a node is beside the queue");
+        assert!(all_paths.all(|path| !path.starts_with("/a-")), "the queue created a helper node");
     });
 }
 

@@ -86,8 +86,8 @@ pub(super) fn check(recipe: &Recipe) {
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |env, restore| {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
-        // The client recognizes its orphans by a unique tag in their names. The lookalike has the
-        // holder's tag. But no recipe has created it, so the client must not delete it.
+        // The client recognizes its orphans by a unique tag in their names. Create an application
+        // node whose name contains the holder's tag: the client must not delete it as an orphan.
         let lookalike = format!("/own{}", holder.node().replace('/', "_"));
         env.client.create(&lookalike, b"").ephemeral().await.unwrap();
         let rival = env.expect_blocked(env.spawn_acquire(&recipe.acquire_as_rival, &env.other_client)).await;
@@ -106,7 +106,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let holder = env.acquire_uncontended(recipe, &env.client).await;
         let backup = env.backup();
         drop(holder);
-        // The client must recognize the first node, although it is not the latest that it released.
+        // Release a second node. The client must still remember the first, which is in the backup.
         drop(env.acquire_uncontended(recipe, &env.client).await);
         env.wait_for_retries().await;
         restore.apply(env, backup).await;
@@ -183,8 +183,9 @@ async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Resto
     assert_eq!((view.state)(), ViewState::text("next"));
 }
 
-/// Uses a new client, as `apply_and_refill` does. On a single server, a refill can then get the
-/// same zxids as this write. That is the hardest case: different data with the same `mzxid`.
+/// Writes `text` from a new client, so that it takes the same transactions as a refill in
+/// `apply_and_refill`. A restored single server reuses zxids, so the refill can then store
+/// different data with the same `mzxid`. That is the hardest change to detect.
 async fn write_as_new_client(env: &TestEnv, recipe: &Watching, text: &'static str) {
     (recipe.write)(&env.new_client(), text).await;
     env.wait_for_retries().await;
@@ -228,7 +229,8 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         env.wait_for_retries().await;
         let second = keep(&env.client);
         let has_same_path = env.expect_kept_node(&*second).await == path;
-        // A sequential name repeats, as number 0, only because the server deleted the empty parent.
+        // Sequential nodes can have the same path by coincidence: if the server deletes the empty
+        // parent in between, both get number 0.
         let is_sequential = path.ends_with("0000000000");
         // The restore brings back the node of `first`. If its session survives, and both keepers
         // use the same fixed path, `second` must adopt that node rather than recreate it.
@@ -236,7 +238,7 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         restore.apply(env, backup).await;
         env.expect_kept_node(&*second).await;
         if must_adopt_restored_node {
-            assert_eq!(env.czxid(&path), created, "it was replaced");
+            assert_eq!(env.czxid(&path), created, "the restored node was recreated, not adopted");
         }
     });
     with_each_restore("a removed node comes back", async |env, restore| {
@@ -293,8 +295,8 @@ fn check_handle_stays_usable(new_handle: fn(&Client) -> Calls) {
 }
 
 #[test]
-fn a_lock_below_a_chroot_is_released_again() {
-    with_each_restore("", async |env, restore| {
+fn restored_lock_nodes_below_a_chroot_are_deleted() {
+    with_each_restore("chroot", async |env, restore| {
         let client = env.client.chroot("/root").unwrap();
         // The client recognizes the first orphan by the tag in its name. `node_prefix` omits the
         // tag, so the second is recognized by its path and zxid. Both must work below a chroot.
@@ -312,8 +314,8 @@ fn a_lock_below_a_chroot_is_released_again() {
 
 /// Once the parent's sequence counter reaches `i32::MAX`, the numbers no longer order the nodes.
 #[test]
-fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
-    with_each_restore("", async |env, restore| {
+fn a_restored_holder_keeps_the_lock_with_an_exhausted_sequence_counter() {
+    with_each_restore("exhausted sequence counter", async |env, restore| {
         env.other_client.create("/a", b"").await.unwrap();
         env.set_sequence("/a", i32::MAX);
         let first = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
@@ -346,24 +348,23 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
             for _ in 0..5 {
                 env.other_client.set_data("/", b"").await.unwrap();
             }
-            let lost = lock.acquire().await.unwrap();
+            let old_guard = lock.acquire().await.unwrap();
             env.restore(backup);
             env.let_old_clients_reconnect();
             // The server is behind the client and refuses it, so the guard never learns that its
             // node is gone. With `give_up_after`, the client soon starts a new session, which is
             // accepted.
-            assert_ne!(lost.lost().await, Loss::Removed);
+            assert_ne!(old_guard.lost().await, Loss::Removed);
             env.client.connected().await.unwrap();
             // Advance until the next node gets the lost guard's zxid, which is its fencing token.
-            while env.zxid().0 + 1 < lost.fencing_token().0.try_into().unwrap() {
+            while env.zxid().0 + 1 < old_guard.fencing_token().0.try_into().unwrap() {
                 env.client.set_data("/", b"").await.unwrap();
             }
 
             let guard = lock.acquire_timeout(Duration::from_secs(1)).await.unwrap();
 
-            // The acquire has succeeded, although its node has the zxid that `lost` still refers
-            // to.
-            assert_eq!(guard.unwrap().fencing_token(), lost.fencing_token());
+            // The acquire must succeed, although the new node has the same zxid as the lost one.
+            assert_eq!(guard.unwrap().fencing_token(), old_guard.fencing_token());
         },
     );
 }

@@ -61,9 +61,9 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();
     env.sleep_ms(fault_delay_ms).await;
-    // Only the reads before the next `sync` may extend the validity.
+    // Reads may extend the validity only until the next `sync` is sent, at most this much later.
     let sync_interval = TIMEOUT / 8;
-    // The guard's safety margin is a quarter of the timeout, so a reply counts for the rest.
+    // A reply keeps the session valid for one timeout, minus a safety margin of a quarter.
     let validity_per_reply = TIMEOUT * 3 / 4;
     let latest_valid_until = env.client.driver_time() + sync_interval + validity_per_reply;
     env.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
@@ -82,8 +82,8 @@ async fn check_server_without_leader(env: &TestEnv, recipe: &Exclusive, fault: F
 
 /// Checks that a 60 s session stays valid through 29 s of throttled syncs, but not through 55 s.
 ///
-/// The last confirmation lies within one sync interval (7.5 s) of the start of the throttling, and
-/// is good for 45 s. So the validity ends after 37.5 s to 52.5 s.
+/// The last reply that extends the validity arrives up to one sync interval (7.5 s) before or after
+/// the throttling begins. It counts for 45 s, so the validity ends after 37.5 s to 52.5 s.
 async fn check_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
     (recipe.prepare)(&env.other_client).await.unwrap();
     let holder = (recipe.acquire)(&env.client).await.unwrap();
@@ -98,7 +98,7 @@ async fn check_throttled_syncs(env: &TestEnv, recipe: &Exclusive) {
     throttle_syncs_for(env, 55_000).await;
     assert!(!is_valid());
     env.sleep_ms(60_000).await;
-    // Only the session is checked: the lapse may have ended the guard for good.
+    // The guard is not checked, because it may stay lost once the validity has run out.
     assert!(is_valid(), "replies extend the validity again");
 }
 

@@ -2,8 +2,11 @@
 //! because the client may not read the node. See [`crate::withheld`].
 //!
 //! The recipe runs on `env.client`, and keeps its nodes at and below `/a`. Another client, `owner`,
-//! makes the change while ACLs hide all nodes. `assert_notices` starts a future, makes such a
-//! change, and asserts that the future still completes.
+//! makes the change while ACLs hide all nodes. The client's periodic rechecks must find it within
+//! `MAX_DETECTION_MS`. `assert_notices` starts a future, makes such a change, and asserts that the
+//! future still completes.
+//!
+//! The server imitates both ZooKeeper 3.8 and 3.9, because only 3.9 checks the ACL for `exists`.
 
 use super::{
     PrintOnPanic,
@@ -53,7 +56,7 @@ async fn recreates_deleted_node(env: &TestEnv, start_keeper: fn(&Client) -> Box<
 
     // Only the kept node has data. Its parents are empty.
     let has_node = || env.recipe_nodes().iter().any(|path| !env.data(path).unwrap().is_empty());
-    assert!(!has_node(), "the event was withheld");
+    assert!(!has_node(), "the node was recreated too early for a withheld event");
     env.sleep_ms(MAX_DETECTION_MS).await;
     assert!(has_node());
 }
@@ -64,8 +67,8 @@ async fn notices_unblocking(env: &TestEnv, recipe: &Waiting) {
     env.assert_notices(waiter, async |owner| (recipe.unblock)(owner).await.unwrap()).await.unwrap();
 }
 
-/// Checks that a view notices a write without events. It starts when the path `existing` exists,
-/// and `text`, if any, has been written.
+/// Checks that a view notices a write without events. Before the view starts, this creates the path
+/// `existing`, and writes `text` if there is one.
 async fn notices_write(env: &TestEnv, recipe: &Watching, existing: &str, text: Option<&'static str>) {
     ensure_path(&env.other_client, existing, None).await.unwrap();
     if let Some(text) = text {
@@ -76,7 +79,7 @@ async fn notices_write(env: &TestEnv, recipe: &Watching, existing: &str, text: O
 
     env.change_without_events(async |owner| (recipe.write)(owner, "new").await).await;
 
-    assert_eq!((view.state)(), ViewState::Fresh(text.map(String::from)), "the events were withheld");
+    assert_eq!((view.state)(), ViewState::Fresh(text.map(String::from)), "the view must not have received an event");
     env.sleep_ms(MAX_DETECTION_MS).await;
     assert_eq!((view.state)(), ViewState::Fresh(Some("new".into())));
 }

@@ -31,15 +31,16 @@ use std::collections::BTreeMap;
 
 use zk_proto::{Instant, SessionId, code::ErrorCode, path};
 
-/// The client, the nodes and the start of a call. For a long-lived recipe, such as a cache, its
-/// whole life counts as one call.
+/// Describes a recipe call, to find the refusals that may have affected it. For a long-lived
+/// recipe, such as a cache, its whole life counts as one call.
 #[derive(Clone, Debug)]
 pub(crate) struct CallScope {
     /// The number of the simulated process. Each process has one client.
     pub(crate) process: u32,
-    /// The roots of the subtrees that the call uses. A root `/a` also stands for siblings such as
-    /// `/a-claims`, and for its ancestors, which the call may create.
+    /// The roots of the subtrees that the call uses. With a root of `/a/b`, the call may also use
+    /// helper nodes such as `/a/b-claims`, and create the ancestor `/a`.
     pub(crate) roots: Vec<String>,
+    /// When the call began.
     pub(crate) since: Instant,
 }
 

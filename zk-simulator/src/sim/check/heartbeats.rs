@@ -34,7 +34,7 @@ struct Heartbeat {
     /// from then on, the leader may still expire the session. `Instant::ORIGIN` if there was no
     /// gap.
     resumed_at: Instant,
-    /// Whether the leader will not learn of it.
+    /// Whether the server was cut off from the leader before it could report this heartbeat.
     is_lost: bool,
 }
 
@@ -137,11 +137,11 @@ mod tests {
     /// `REPORT_DELAY`. Counting other heartbeats as lost would hide expiries that the client
     /// caused.
     #[test]
-    fn a_server_that_loses_the_leader_loses_the_latest_heartbeats() {
+    fn only_unreported_heartbeats_are_lost_when_a_server_is_cut_off() {
         let mut heartbeats = connected();
         heartbeats.record_heartbeat(SESSION, 1, at(11_000));
         heartbeats.record_server_cut_off(0, at(11_100));
-        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "another server lost the leader");
+        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "only an unrelated server is cut off");
         // Server 1 got the heartbeat 1.5 s ago, which is longer than `REPORT_DELAY`.
         heartbeats.record_server_cut_off(1, at(12_500));
         assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "the heartbeat was already reported");

@@ -1,7 +1,8 @@
 //! Checks that clients keep and close their sessions, and checks the final state of a run: all
 //! trees agree with the committed history (the `Oracle`), and nothing is left behind.
 //!
-//! The short strings, such as `"validity"` and `"rest"`, name the failed check in a `Violation`.
+//! The short strings, such as `"validity"`, name the failed check in a `Violation`. `"rest"` stands
+//! for the checks of the final state, when the run is at rest.
 //!
 //! `process` is the number of a simulated process, which has one client.
 
@@ -68,18 +69,20 @@ impl Expired {
         self.timeout / 10
     }
 
-    /// A session can outlive its timeout by a server tick, so the client assumes expiry only after
-    /// 15 s of silence. This threshold is a little below that.
+    /// Returns whether the client may already consider the session expired. It does so after 15 s
+    /// of silence: the timeout, plus up to 5 s for a server tick. This check allows it from 14 s
+    /// on.
     fn may_assume_expiry(&self) -> bool {
         self.silent_for > self.timeout * 14 / 10
     }
 
     /// Returns how long a round may take once the client assumes expiry.
     fn slowest_round(&self) -> Duration {
-        // Rounded up from 5 s for the longest dial, 2.5 s for all others and 1.125 s of back-offs.
+        // One dial of a round may take 5 s, all others 2.5 s together, and the back-offs 1.125 s.
+        // That makes 8.625 s, rounded up to 9 s.
         let usual_round = self.timeout * 9 / 10;
         let usual_longest_dial = self.timeout / 2;
-        // The client sometimes gives a dial more time than usual.
+        // In some rounds, the client extends the long dial, to reach even a very slow server.
         usual_round + self.longest_dial.saturating_sub(usual_longest_dial)
     }
 }
@@ -90,7 +93,7 @@ pub(crate) fn check_expiry_was_unavoidable(process: u32, expired: Expired) -> Re
     const LATENCY: Duration = Duration::from_millis(50);
     let Expired { session, reachable_for, .. } = expired;
     ensure(reachable_for <= expired.allowed_dial_delay() + LATENCY, "saved", || {
-        format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}")
+        format!("client P{process} let {session} expire although a server was reachable for {reachable_for:?}")
     })
 }
 
@@ -103,7 +106,7 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
         return Err(violation(format!("server S{server} does not serve the committed state")));
     }
     if let Some(path) = oracle.paths().find(|path| ensemble.node(path).is_none()) {
-        return Err(violation(format!("{path} was created and never deleted, and is not there")));
+        return Err(violation(format!("{path} was created and never deleted, but is missing")));
     }
     for path in ensemble.paths() {
         let node = ensemble.node(&path);
@@ -114,7 +117,7 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         };
-        ensure(is_same, "history", || format!("{path} is {node:?}, by the history it is {state:?}"))?;
+        ensure(is_same, "history", || format!("{path} is {node:?}, but the history implies {state:?}"))?;
     }
     Ok(())
 }
@@ -122,9 +125,9 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
     let Inspection { backlog: unsent, in_flight, slots, .. } = *inspection;
-    let [request_slots, _watchers, _timers, _state_streams] = slots;
-    ensure(unsent == 0 && in_flight == 0 && request_slots == 0, "rest", || {
-        format!("client P{process} has {unsent} requests waiting, {in_flight} unanswered, {request_slots} slots")
+    let [stored_requests, _watchers, _timers, _state_streams] = slots;
+    ensure(unsent == 0 && in_flight == 0 && stored_requests == 0, "rest", || {
+        format!("idle client P{process} has requests: {unsent} unsent, {in_flight} in flight, {stored_requests} stored")
     })
 }
 
@@ -132,9 +135,7 @@ pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Vi
 /// shut down while it was connected.
 pub(crate) fn check_closed(exited: &[(u32, SessionId)], oracle: &Oracle) -> Result<(), Violation> {
     exited.iter().try_for_each(|(process, session)| {
-        ensure(!oracle.is_alive(*session), "close", || {
-            format!("client P{process} has left, and {session} is not closed")
-        })
+        ensure(!oracle.is_alive(*session), "close", || format!("client P{process} shut down without closing {session}"))
     })
 }
 
@@ -146,7 +147,7 @@ pub(crate) fn check_nothing_left(ensemble: &Ensemble, net: &Net) -> Result<(), V
     }
     let oracle = &net.checker.oracle;
     if let Some((session, life)) = oracle.sessions().find(|(_, life)| life.ended.is_none()) {
-        return violation(format!("session {session}, begun with {}, has never ended", life.began));
+        return violation(format!("session {session}, created at zxid {}, has never ended", life.began));
     }
     if let Some(path) = oracle.paths().find(|path| oracle.node(path).is_some_and(|node| node.owner != SessionId(0))) {
         return violation(format!("the ephemeral node {path} is left when all sessions are over"));

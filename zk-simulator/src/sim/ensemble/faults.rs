@@ -1,5 +1,7 @@
 //! Faults in the simulated ensemble: crashes, isolation, overload, an operator's writes and leader
-//! changes. `advance(now)` updates `self.now`, which never goes back.
+//! changes.
+//!
+//! `advance(now)` sets `self.now` to the later of the two times, so that the clock never goes back.
 
 use bytes::BytesMut;
 use zk_proto::{
@@ -64,7 +66,8 @@ impl Ensemble {
         self.deliver_due_messages();
     }
 
-    /// Lets a server throttle a share of all requests until some time.
+    /// Makes a server throttle `percent` % of its requests, chosen by `rng`, up to the time
+    /// `until`.
     pub(crate) fn overload(&mut self, server: usize, percent: usize, until: Instant, rng: Rng) {
         if let Some(member) = self.members.get_mut(server) {
             member.replica.overload(percent, until, rng);
@@ -77,9 +80,11 @@ impl Ensemble {
         self.advance(now);
         let mut body = BytesMut::new();
         Encoder::new(&mut body).put(request);
-        // Validate the write as the leader would. No connection waits for a reply, hence `None`.
-        if let Ok(txn) = self.committed.txn_for_write(SessionId(0), &[], op, body.freeze()) {
-            self.commit(txn, None);
+        let no_session = SessionId(0);
+        // Only a malformed request is an `Err`. A refused write is committed as a failed one.
+        if let Ok(txn) = self.committed.txn_for_write(no_session, &[], op, body.freeze()) {
+            let requester = None;
+            self.commit(txn, requester);
             self.deliver_due_messages();
         }
     }

@@ -15,7 +15,8 @@ use crate::server::ServerRole;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leadership {
-    /// While the leader has no majority, it commits nothing, and it steps down at `sync_deadline`.
+    /// There is a leader. `sync_deadline` is set only while it cannot reach a majority. It commits
+    /// nothing meanwhile, and steps down at that deadline.
     Established { leader: usize, sync_deadline: Option<Instant> },
     /// An election that ends at `until`. The majority prefers any other server to the last leader.
     Electing { until: Instant, last_leader: Option<usize> },
@@ -107,8 +108,8 @@ impl Ensemble {
         }
         let was_without_quorum = sync_deadline.is_some();
         if was_without_quorum {
-            // The quorum may be back now. If it is not, setting this does no harm: nothing reads
-            // the field without a quorum.
+            // Commits resume now at the earliest. `can_commit_since` is read only while there is a
+            // quorum, so it is safe to set even if the quorum is still missing.
             self.can_commit_since = now;
         }
         let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());

@@ -34,8 +34,8 @@ pub(super) struct Member {
     pub(super) report_due: Option<Instant>,
     /// The maximum latency of its messages to and from the leader.
     pub(super) lag: Duration,
-    /// When `state`, `is_isolated` or `lag` last changed. A new lag counts only once the messages
-    /// with the old lag have arrived, so this time can be in the future.
+    /// Since when `state`, `is_isolated` and `lag` have been unchanged. After a change of `lag`,
+    /// this is the time by which all earlier messages have arrived, which can be in the future.
     pub(super) stable_since: Instant,
     /// The position in the log up to which it has applied transactions.
     pub(super) applied: Position,
@@ -137,8 +137,8 @@ impl Member {
 
     /// Returns whether it serves clients without any fault.
     pub(super) fn is_healthy(&self) -> bool {
-        let is_quick = self.lag <= MAX_HEALTHY_LAG;
-        !self.is_isolated && is_quick && self.state == State::Serving { sync_deadline: None }
+        let has_low_lag = self.lag <= MAX_HEALTHY_LAG;
+        !self.is_isolated && has_low_lag && self.state == State::Serving { sync_deadline: None }
     }
 
     /// Draws the latency of the next message: between half the lag and all of it.
@@ -170,7 +170,7 @@ impl Member {
         while self.applied < until {
             let Some((txn, requester)) = log.get(self.applied) else { return };
             self.applied += 1;
-            // Connection ids are only valid at their own server.
+            // Only the server that received the request answers it.
             let requester =
                 requester.filter(|requester| requester.server == self.index).map(|requester| requester.connection);
             self.replica.commit(txn, requester, now);

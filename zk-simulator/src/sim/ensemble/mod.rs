@@ -1,5 +1,5 @@
-//! An ensemble of replicating servers, as one pure state machine: several instances of [`Server`],
-//! and a leader.
+//! A simulated ensemble, as one pure state machine: several instances of [`Server`], one of which
+//! leads.
 //!
 //! There is one order of transactions. The server that receives a write forwards it to the leader.
 //! The leader checks it against all earlier transactions, gives it its zxid and commits it at once.
@@ -7,11 +7,11 @@
 //! answers. Each server answers reads from the transactions that it has applied. So a server can
 //! lag behind, and a request can be lost if the leader fails, but a committed transaction stays.
 //!
-//! The committed state lives in an extra `Server` without connections, which all leaders share.
-//! Being the leader means only two things for a server: its messages to and from that state take no
-//! time, and its failure stops all commits.
+//! The leader's decisions are made by `Ensemble::committed`, an extra `Server` without connections
+//! that outlasts every election. The leading server differs from a follower in only two ways: its
+//! messages to and from `committed` have no latency, and its failure stops all commits.
 //!
-//! In an ensemble of one server nothing takes time, and it answers as a [`Server`] does.
+//! So an ensemble of one server has no latency, and behaves like a standalone [`Server`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,18 +47,18 @@ use replication::Log;
 pub(crate) struct EnsembleOptions {
     /// The number of servers, at least one.
     pub(crate) servers: usize,
-    /// Settings that all servers share. Their ids count up from its `server_id`. Its `read_only` is
-    /// ignored.
+    /// Settings that all servers share. Server ids count up from `server.server_id`.
+    /// `server.read_only` is ignored in favour of the `read_only` field below.
     pub(crate) server: server::Options,
     /// The longest latency of messages between the leader and another server.
     /// [`set_lag`](Ensemble::set_lag) changes it for one server.
     pub(crate) lag: Duration,
     /// How long a server serves without contact to the others before it drops its clients.
     ///
-    /// During this time, a server that is cut off answers pings that the leader does not learn of.
-    /// So a client may still trust its session after the leader has expired it, for up to this time
-    /// plus half a tick, the interval at which servers report their active sessions to the leader.
-    /// The same is true of real servers, with a limit of five or ten ticks.
+    /// Until then, an isolated server still answers pings, but cannot report them to the leader. So
+    /// a client may trust a session that the leader has expired. That lasts at most `sync_limit`
+    /// plus half a tick, because servers report their active sessions every half tick. Real servers
+    /// behave the same, with a limit of five or ten ticks.
     pub(crate) sync_limit: Duration,
     /// The duration of an election.
     pub(crate) election: Duration,
@@ -198,14 +198,14 @@ impl Ensemble {
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let leader = self.can_commit().then(|| self.committed.poll_timeout()).flatten();
+        let leader_timeout = self.can_commit().then(|| self.committed.poll_timeout()).flatten();
         let arrival = self.next_arrival().map(|(arrival, _)| arrival);
         let members = self.members.iter().flat_map(|member| [member.replica.poll_timeout(), member.report_due]);
-        members.chain([leader, arrival, self.next_state_change()]).flatten().min()
+        members.chain([leader_timeout, arrival, self.next_state_change()]).flatten().min()
     }
 
-    /// Returns the next connection that has output or must be closed. Several pending reasons yield
-    /// the connection only once.
+    /// Returns the next connection that has output or must be closed. If both apply, the connection
+    /// is returned only once.
     pub(crate) fn poll_ready(&mut self) -> Option<Endpoint> {
         let mut members = self.members.iter_mut();
         members.find_map(|member| Some(Endpoint { server: member.index, connection: member.replica.poll_ready()? }))
@@ -248,8 +248,8 @@ impl Ensemble {
         self.committed.dump("/").into_iter().map(|node| node.path).collect()
     }
 
-    /// Returns the committed sessions, by id. Their `connection` is always `None`. While there is
-    /// no leader, they outlive their `expires`.
+    /// Returns the committed sessions, ordered by id. `SessionInfo::connection` is always `None`.
+    /// `SessionInfo::expires` can be in the past, because no session expires without a leader.
     pub(crate) fn sessions(&self) -> Vec<SessionInfo> {
         self.committed.sessions()
     }
@@ -286,9 +286,11 @@ impl Ensemble {
             (server.zxid(), server.dump("/"), sessions.collect::<Vec<_>>())
         };
         let committed = state(&self.committed);
-        let is_current =
-            |member: &Member| member.from_leader.next_arrival().is_some() || state(&member.replica) == committed;
-        self.members.iter().position(|member| !member.is_serving() || !is_current(member))
+        let has_diverged = |member: &Member| {
+            let is_catching_up = member.from_leader.next_arrival().is_some();
+            !is_catching_up && state(&member.replica) != committed
+        };
+        self.members.iter().position(|member| !member.is_serving() || has_diverged(member))
     }
 
     /// Returns the largest reply and transaction of each server.
@@ -296,7 +298,7 @@ impl Ensemble {
         self.members.iter().map(|member| member.replica.peaks())
     }
 
-    /// Returns the largest size that the ephemeral paths of one session have had.
+    /// Returns the peak total size, in bytes, of the ephemeral paths of any one session.
     pub(crate) fn peak_ephemeral_bytes(&self) -> usize {
         self.committed.peak_ephemeral_bytes()
     }

@@ -73,8 +73,8 @@ pub(super) enum Arrival {
 }
 
 impl Ensemble {
-    /// Sends a server's requests to the leader. Its active sessions are reported later, unless it
-    /// is the leader itself.
+    /// Sends a server's pending requests to the leader, and schedules the report of its active
+    /// sessions. A follower reports at the next half tick, and the leader at once.
     pub(super) fn forward_to_leader(&mut self, from: usize) {
         let is_leader = self.leader() == Some(from);
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
@@ -112,8 +112,8 @@ impl Ensemble {
         }
     }
 
-    /// Returns when and where the next message arrives. All messages of a server that is cut off
-    /// wait. Messages to a leader without a majority wait too.
+    /// Returns when and where the next message arrives. Skips messages that cannot be delivered
+    /// yet: those to or from an isolated server, and those to a leader without a majority.
     pub(super) fn next_arrival(&self) -> Option<(Instant, Arrival)> {
         let can_commit = self.can_commit();
         let members = self.members.iter().filter(|member| !member.is_isolated && member.is_serving());
@@ -208,7 +208,7 @@ impl Ensemble {
                 }
                 let has_moved = self.session_owners.get(&session).is_some_and(|owner| *owner != from);
                 if has_moved {
-                    // Remember the refusal, because it explains why a connection is closed.
+                    // The refusal closes the connection. Record it, so that checks can tell why.
                     self.moved.insert(session);
                 }
                 match self.committed.propose_write(session, write, has_moved, self.now) {
@@ -220,7 +220,8 @@ impl Ensemble {
         self.send_to_member(from, FromLeader::LeaderReply(connection, leader_reply));
     }
 
-    /// Commits a transaction, and sends it to all servers.
+    /// Commits a transaction, and sends it to all servers. `requester` is the connection that waits
+    /// for the reply, if any.
     pub(super) fn commit(&mut self, txn: Txn, requester: Option<Endpoint>) {
         self.committed.commit_as_leader(&txn);
         let effects = txn.effects();

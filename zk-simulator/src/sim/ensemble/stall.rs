@@ -1,11 +1,13 @@
 //! A server whose messages about one session reach the leader late.
 //!
-//! A real leader queues forwarded writes, but handles the handshake of a session at once
-//! (`LearnerHandler`). So a handshake can overtake an earlier write from the same follower. Even if
-//! the session has moved on, the handshake makes that follower the session's server again. The
-//! leader then accepts the old write instead of refusing it with `SessionMoved`.
+//! This reproduces a *late write*:
 //!
-//! A message is a `ForwardedRequest`: a request that a server forwards for the leader to decide.
+//! 1. A follower stalls while it has a client's write, followed by a handshake of the same session.
+//! 2. The client moves to another server.
+//! 3. The follower recovers, and forwards both. The handshake can overtake the write, because a
+//!    real leader queues writes, but handles handshakes at once (`LearnerHandler`).
+//! 4. The handshake moves the session back to that follower. So the leader accepts the old write,
+//!    instead of refusing it with `SessionMoved`.
 
 use zk_proto::{Instant, SessionId};
 
@@ -29,8 +31,8 @@ pub(super) struct Stall {
 impl Stall {
     /// Returns a message unless it is held back.
     pub(super) fn pass_or_hold(&mut self, forwarded: ForwardedRequest) -> Option<ForwardedRequest> {
-        let has_begun = !self.held.is_empty() || matches!(forwarded.request, Request::Write(_));
-        if forwarded.session != self.session || !has_begun {
+        let has_stall_begun = !self.held.is_empty() || matches!(forwarded.request, Request::Write(_));
+        if forwarded.session != self.session || !has_stall_begun {
             return Some(forwarded);
         }
         self.held.push(forwarded);
@@ -48,6 +50,7 @@ impl Ensemble {
         self.members[server].stall = Some(Stall { session, held: Vec::new() });
     }
 
+    /// The first held message is always a write, so it is enough to check for any message.
     pub(crate) fn holds_write(&self, server: usize) -> bool {
         self.members[server].stall.as_ref().is_some_and(|stall| !stall.held.is_empty())
     }

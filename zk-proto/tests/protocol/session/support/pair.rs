@@ -170,7 +170,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.run_timers();
     }
 
-    /// Lets time pass, and asserts that there is no event before its last moment.
+    /// Advances the clock by `duration`, and asserts that no event occurs before all of it has
+    /// passed.
     pub(crate) fn advance_expecting_no_early_event(&mut self, duration: Duration) {
         self.advance(duration - NANOSECOND);
         self.assert_no_events();
@@ -199,12 +200,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         requests
     }
 
-    /// Passes in the time, as every iteration of an event loop does.
+    /// Calls `handle_timeout` with the current time, as every iteration of an event loop does.
     pub(crate) fn run_timers(&mut self) {
         let now = self.now;
         self.with_session(|session| session.handle_timeout(now));
         if let Some(next) = self.whole.poll_timeout() {
-            assert!(next > now, "due at {next:?} although it is {now:?}");
+            assert!(next > now, "the next deadline {next:?} is not after the current time {now:?}");
         }
     }
 
@@ -269,7 +270,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         let buffers = self.links.entry(link).or_default();
         buffers.whole_input.extend_from_slice(bytes);
         self.whole.handle_input(link, &mut buffers.whole_input, now);
-        // An empty read also gives the session a chance to take left-over frames.
+        // `chunks` yields nothing for an empty delivery. `bytewise` must still get a call, as
+        // `whole` did, because it may consume frames that are left in its buffer.
         let pieces = if bytes.is_empty() { vec![bytes] } else { bytes.chunks(1).collect() };
         for piece in pieces {
             buffers.bytewise_input.extend_from_slice(piece);
@@ -292,7 +294,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         }
     }
 
-    /// Takes one transmit. Returns its size.
+    /// As `flush`, but calls `poll_transmit` only once. Returns the number of bytes.
     pub(crate) fn flush_one_transmit(&mut self, link: LinkId) -> Option<usize> {
         let now = self.now;
         let written = self.with_session(|session| session.poll_transmit(link, now).map(bytes_of))?;
@@ -300,20 +302,20 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         Some(written.len())
     }
 
-    /// Takes all output. Returns the next frame.
+    /// Flushes, and returns the next frame that the session has sent.
     pub(crate) fn next_frame(&mut self) -> Option<Bytes> {
         self.flush();
         let link = self.link()?.0;
         let sent = &mut self.links.entry(link).or_default().sent;
-        split_frame(sent, usize::MAX).expect("a session writes good lengths")
+        split_frame(sent, usize::MAX).expect("the session must write valid frame lengths")
     }
 
-    /// Takes all output. Returns the requests in it.
+    /// Flushes, and returns all requests that the test has not read yet.
     pub(crate) fn take_requests(&mut self) -> Vec<ReceivedRequest> {
         std::iter::from_fn(|| self.next_frame().map(ReceivedRequest::read)).collect()
     }
 
-    /// Takes all output. Returns the only request in it.
+    /// As `take_requests`, but asserts that there is exactly one request.
     pub(crate) fn take_request(&mut self) -> ReceivedRequest {
         let mut requests = self.take_requests();
         assert_eq!(requests.len(), 1, "requests: {requests:?}");
@@ -359,7 +361,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Answers an operation that the server does not know, as ZooKeeper does before it closes the
     /// connection.
     pub(crate) fn refuse_as_unimplemented(&mut self, request: &ReceivedRequest) {
-        self.deliver(&reply(request.xid, -1, ErrorCode::Unimplemented, &[]));
+        let no_zxid = -1;
+        self.deliver(&reply(request.xid, no_zxid, ErrorCode::Unimplemented, &[]));
     }
 
     /// Answers the only request.
@@ -417,7 +420,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.reconnect();
     }
 
-    /// Ends the link, and refuses the session on the next one.
+    /// Ends the link, and answers the next handshake with "session expired".
     pub(crate) fn expire(&mut self) {
         self.disconnect();
         self.connect(&Handshake::session_expired());
@@ -431,13 +434,13 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
                 (session.valid_until(), session.last_zxid(), session.id(), session.state().clone()),
             )
         };
-        assert_eq!(view(&self.whole), view(&self.bytewise), "at one byte a read, seed {}", self.seed);
+        assert_eq!(view(&self.whole), view(&self.bytewise), "whole and bytewise input differ, seed {}", self.seed);
     }
 
     fn assert_same_result<R: Debug>(&self, left: &R, right: &R) {
         let left = format!("{left:?}");
         let right = format!("{right:?}");
-        assert_eq!(left, right, "at one byte a read, seed {}", self.seed);
+        assert_eq!(left, right, "whole and bytewise input differ, seed {}", self.seed);
     }
 }
 

@@ -1,9 +1,8 @@
 //! Tests that [`WireChecker`] detects protocol violations by clients and servers.
 //!
 //! The checker sees the bytes that a client writes and reads, and compares them with the committed
-//! history (`Oracle`). Unless a test sets a history, only `/` exists, with an all-zero `Stat`, and
-//! it never changes. A read must merely show the node as of the reply's zxid; no transaction needs
-//! to have that zxid. So a read of `/` agrees with this history at any zxid that a test picks.
+//! history (`Oracle`). Unless a test sets a history, only `/` exists, with an all-zero `Stat`.
+//! Because `/` never changes, the reply to a read agrees with that history at any zxid.
 
 use std::time::Duration;
 
@@ -94,7 +93,7 @@ impl Harness {
     }
 
     /// Lets the client write a `getData` request for `/` with this xid.
-    fn get(&mut self, xid: i32) -> Result<(), Violation> {
+    fn send_read(&mut self, xid: i32) -> Result<(), Violation> {
         let get = GetDataRequest { path: Some("/".into()), watch: false };
         self.request(xid, OpCode::GetData, &get)
     }
@@ -110,7 +109,7 @@ impl Harness {
 }
 
 fn violation_text(found: Result<(), Violation>) -> String {
-    found.map_or_else(|violation| violation.what, |()| "nothing".to_owned())
+    found.map_or_else(|violation| violation.what, |()| "no violation".to_owned())
 }
 
 /// With a lower zxid, a lagging server could accept the client and show it an older state. With a
@@ -119,7 +118,7 @@ fn violation_text(found: Result<(), Violation>) -> String {
 fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
     for (seen, is_valid) in [(4, false), (5, true), (6, false)] {
         let mut harness = Harness::connected();
-        harness.get(1).unwrap();
+        harness.send_read(1).unwrap();
         harness.reply(1, Zxid(5)).unwrap();
         assert_eq!(harness.send_connect_request(SESSION, seen).is_ok(), is_valid, "{seen}");
     }
@@ -129,20 +128,20 @@ fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
 fn a_request_before_the_connect_response_is_a_violation() {
     let mut harness = Harness::new();
     harness.send_connect_request(NO_SESSION, 0).unwrap();
-    assert!(violation_text(harness.get(1)).contains("before its connect request was answered"));
+    assert!(violation_text(harness.send_read(1)).contains("before its connect request was answered"));
 }
 
 #[test]
 fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
     let mut harness = Harness::connected();
-    harness.get(1).unwrap();
-    harness.get(2).unwrap();
+    harness.send_read(1).unwrap();
+    harness.send_read(2).unwrap();
     // Replies must follow the order of the requests, but xid 1 is still unanswered.
     assert!(violation_text(harness.reply(2, Zxid(1))).contains("out of order"));
 
     let mut harness = Harness::connected();
-    harness.get(1).unwrap();
-    harness.get(2).unwrap();
+    harness.send_read(1).unwrap();
+    harness.send_read(2).unwrap();
     harness.reply(1, Zxid(5)).unwrap();
     // The zxids in a session's replies must not decrease. The message means: got 4 after 5.
     assert!(violation_text(harness.reply(2, Zxid(4))).contains("is told 0x4 behind 0x5"));
@@ -170,13 +169,13 @@ fn an_unanswered_set_watches_may_be_repeated_from_the_same_zxid() {
 fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
     let mut harness = restoring_watches_from_zxid_5();
     harness.reply(SET_WATCHES_XID, Zxid(7)).unwrap();
-    // A client ignores the zxid of that reply, because further `setWatches` may need the old one.
-    // So it takes an ordinary reply to advance the client to zxid 7.
-    harness.get(2).unwrap();
+    // Only an ordinary reply advances the client to zxid 7. It ignores the zxid of a `setWatches`
+    // reply, because it may have more `setWatches` requests to send with the old zxid.
+    harness.send_read(2).unwrap();
     harness.reply(2, Zxid(7)).unwrap();
 
-    // The delay matters. At the very instant of a read, the client may yet react to it, so the
-    // checker would assume that it was still restoring watches, and allow the old zxid.
+    // Time must pass before the disconnect. Otherwise the checker assumes that the client may not
+    // have processed the replies yet, and still allows zxid 5.
     harness.reconnect_later(7);
 
     // The restored watches have reported all changes up to 7. Starting at 5 could repeat events.
@@ -186,7 +185,7 @@ fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
 /// Returns a client that has seen zxid 5, has reconnected, and awaits the reply to `setWatches`.
 fn restoring_watches_from_zxid_5() -> Harness {
     let mut harness = Harness::connected();
-    harness.get(1).unwrap();
+    harness.send_read(1).unwrap();
     harness.reply(1, Zxid(5)).unwrap();
     harness.reconnect_later(5);
     harness.restore_watches(5).unwrap();
@@ -206,7 +205,7 @@ fn credentials_must_come_first_on_every_connection() {
     harness.accept_session().unwrap();
 
     // The client reads without having resent its credentials on the new connection.
-    assert!(violation_text(harness.get(1)).contains("before all of its credentials"));
+    assert!(violation_text(harness.send_read(1)).contains("before all of its credentials"));
 }
 
 #[test]
@@ -215,9 +214,9 @@ fn replies_must_agree_with_the_committed_history() {
 
     // In this history, zxid 1 creates `/b`, and zxid 2 creates `/a`.
     harness.checker.oracle = Oracle::with_history("+/b +/a");
-    harness.get(1).unwrap();
+    harness.send_read(1).unwrap();
     // The reply's all-zero `Stat` claims that `/` has no children at zxid 2.
-    assert!(violation_text(harness.reply(1, Zxid(2))).contains("getData / shows"), "it has a child by now");
+    assert!(violation_text(harness.reply(1, Zxid(2))).contains("getData / shows"), "`/` has two children at zxid 2");
 }
 
 /// The zxid of a successful write must name a transaction in which the same session wrote the same
@@ -244,10 +243,11 @@ fn the_reply_to_a_write_must_name_its_transaction() {
 fn staying_with_a_silent_server_is_a_violation() {
     let harness = Harness::connected();
     let at = |ms| Instant::ORIGIN + Duration::from_millis(ms);
-    let check = |ms, was_paused: bool| harness.checker.check_silence(at(ms), |_, _| was_paused).is_ok();
+    let check_running = |ms| harness.checker.check_silence(at(ms), |_process, _since| false);
+    let check_paused = |ms| harness.checker.check_silence(at(ms), |_process, _since| true);
 
     // The limit is about 3.8 s: two thirds of the 5 s session timeout, plus a tolerance.
-    assert!(check(3_400, false), "within the limit");
-    assert!(!check(4_500, false), "past the limit");
-    assert!(check(4_500, true), "past the limit, but the process was paused");
+    assert!(check_running(3_400).is_ok(), "within the limit");
+    assert!(check_running(4_500).is_err(), "past the limit");
+    assert!(check_paused(4_500).is_ok(), "past the limit, but the process was paused");
 }

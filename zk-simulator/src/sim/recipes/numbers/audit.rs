@@ -64,18 +64,18 @@ impl Audit {
 
         // Suppose that there are two commits, and one may belong to an earlier call. Then the
         // reported outcome must fit either one commit or two.
-        let min_own_commits = commits - node.max_commits_of_earlier_calls(&kinds);
-        let is_consistent = (min_own_commits..=commits).any(|count| reported.allows_commits(count, effect));
+        let min_commits_of_call = commits - node.max_commits_of_earlier_calls(&kinds);
+        let is_consistent = (min_commits_of_call..=commits).any(|count| reported.allows_commits(count, effect));
         // Fails the run if no such count fits. "outcome" names the check in the report.
         task.ensure(is_consistent, "outcome", || {
-            format!("{reported:?} of {path}, which was carried out {commits} times")
+            format!("a change of {path} was reported as {reported:?}, but committed {commits} times")
         });
         node.update_unknown_writes(reported, commits);
         commits
     }
 
-    /// Records the sessions since the last call. Returns whether one has left a stalled server: it
-    /// has connected again while that server still holds back its writes.
+    /// Records the client's sessions since the last call. Returns whether the client has
+    /// reconnected while a stalled server still holds back its writes.
     fn record_new_sessions(&mut self, task: &Task) -> bool {
         let mut has_left_stalled_server = false;
         // Reads the queued states without waiting, until none is ready or the stream has ended.
@@ -102,13 +102,13 @@ impl Audit {
         kinds
     }
 
-    /// Allows a late write to `RECREATED_NODE`, if there may be one. The client has left a stalled
-    /// server during its change to `changed_path`, which may be another node.
+    /// Records what a late write may do to `RECREATED_NODE`, after the client has left a stalled
+    /// server. `changed_path`, `reported` and `effect` describe the call that has just ended.
     ///
-    /// On other nodes, a late write must fail, because these recipes write only if the node is
-    /// still as they have read it. Suppose that the server holds back a write that expects
-    /// version 3. The client resends it to another server, which raises the version to 4. The late
-    /// write can now succeed only if the node is deleted, recreated, and reaches version 3 again.
+    /// Only a recreated node needs this exception, because the recipes' writes are conditional.
+    /// Suppose that the server holds back a write that expects version 3. The client resends it to
+    /// another server, which raises the version to 4. The late write can now succeed only if the
+    /// node is deleted, recreated, and reaches version 3 again.
     fn allow_late_write_to_recreated_node(&mut self, changed_path: &str, reported: Reported, effect: Effect) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
         let allowed_late_effect = if node.unknown_writes > 0 {
@@ -130,7 +130,8 @@ struct NodeChanges {
     counted_until: Zxid,
     /// The number of writes with an unknown outcome that may still be committed.
     unknown_writes: usize,
-    /// Never reset, because the audit does not track when the server delivers or drops the write.
+    /// What a late write may do to the node. This is never reset, because the audit does not track
+    /// when the stalled server delivers or drops that write.
     allowed_late_effect: AllowedLateEffect,
 }
 
@@ -148,13 +149,13 @@ impl NodeChanges {
     /// Updates `unknown_writes` after a call during which `commits` writes were committed.
     fn update_unknown_writes(&mut self, reported: Reported, commits: usize) {
         self.unknown_writes = match reported {
-            // A success settles all earlier writes: requests of one session keep their order, and
-            // servers refuse those of an earlier session. Only a stalled server breaks that order,
-            // and `allowed_late_effect` covers that case.
+            // After a success, no earlier write can still commit: requests of one session keep
+            // their order, and servers refuse those of an earlier session. Only a stalled server
+            // breaks that order, and `allowed_late_effect` covers that case.
             Reported::Applied => 0,
-            // This call has committed nothing, so each commit settles an earlier write.
+            // This call has committed nothing, so each commit was an earlier write.
             Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
-            // This call adds an unknown write. Each commit settles that one or an earlier one.
+            // This call adds an unknown write. Each commit was that one or an earlier one.
             Reported::Unknown | Reported::Dropped => (self.unknown_writes + 1).saturating_sub(commits),
         };
     }

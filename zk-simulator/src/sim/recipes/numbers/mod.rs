@@ -75,11 +75,12 @@ const ABSENT: &str = "/accounts/nobody/at/all";
 /// The size in bytes at which the log starts over.
 const LOG_LIMIT: usize = 60;
 
-// How often calls are cancelled, and how late. A transfer reads several nodes, so it takes longer.
+// One call in `once_in` is cancelled, after at most `max_polls` polls. A transfer reads several
+// nodes, so it takes more polls.
 const CANCEL_CALL: CancelOdds = CancelOdds { once_in: 8, max_polls: 8 };
 const CANCEL_TRANSFER: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
+// `counters` names the cases that the simulated runs must cover. `self.count` records each.
 workload! {
     /// Atomic numbers that all clients change.
     pub struct Numbers;
@@ -168,12 +169,12 @@ impl Script for NumberScript {
             let is_valid =
                 value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + maybe_applied));
             ensure(is_valid, "sum", || {
-                format!("{path} is {value:?}: {applied} and perhaps {maybe_applied} were added")
+                format!("{path} is {value:?}, but confirmed additions total {applied}, and unconfirmed {maybe_applied}")
             })?;
         }
         let balances = ACCOUNTS.map(|path| decode_number(NumberLayout::Decimal, oracle.data(path)));
         ensure(matches!(balances, [Some(a), Some(b)] if a + b == 0), "sum", || {
-            format!("the accounts have {balances:?}")
+            format!("the balances {balances:?} do not add up to 0")
         })
     }
 
@@ -181,7 +182,7 @@ impl Script for NumberScript {
         // An exactly-once change creates a marker node below `<path>-ops`, and must delete it.
         // At rest, no change is under way, so no marker may be left.
         let mut paths = NUMBERS.iter().map(|number| number.path).chain([LOG]);
-        let why_none = "nothing is changed";
+        let why_none = "no change is in progress";
         paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), why_none))
     }
 }
@@ -197,7 +198,7 @@ impl Worker<NumberScript> {
         while self.may_start_work() {
             // If this guard still exists at the end of the run, a call has hung. The text labels it
             // in the report.
-            let hang_guard = self.detect_hang("to count");
+            let hang_guard = self.detect_hang("to complete a change");
             if self.once_in(25) {
                 self.spawn_concurrent_adds();
             }
@@ -266,7 +267,7 @@ impl Worker<NumberScript> {
             let is_new = record.borrow_mut().reported_values.insert(counted.after);
             let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
-                format!("adding {delta} to {path} gives {counted:?}, which another client has got")
+                format!("adding {delta} to {path} returned {counted:?}: a wrong or duplicate result")
             });
         }
     }
@@ -278,7 +279,7 @@ impl Worker<NumberScript> {
         let is_allowed =
             may_give_up(retry) || was_refused || self.client.session() != session || self.has_client_ended();
         self.ensure(is_allowed, "exactly once", || {
-            format!("the outcome of {path} is unknown, in the same session and with time enough")
+            format!("an exactly-once add to {path} returned `Unknown`, although it could have retried")
         });
     }
 
@@ -303,7 +304,7 @@ impl Worker<NumberScript> {
         }
     }
 
-    /// Adds to the number at [`CONCURRENT_INDEX`], or gives up at any time. The ranges
+    /// Adds to the number at [`CONCURRENT_INDEX`], and sometimes cancels the call. The ranges
     /// `before..after` that additions report must not overlap.
     async fn add_concurrently(self, number: AtomicNumber) {
         let _hang_guard = self.detect_hang("to add");
@@ -324,7 +325,9 @@ impl Worker<NumberScript> {
                 let is_new =
                     (counted.before..counted.after).all(|step| record.borrow_mut().reported_values.insert(step));
                 let is_valid = is_new && counted.after == counted.before + delta;
-                self.require(is_valid, || format!("adding {delta} beside others gives {counted:?}"));
+                self.require(is_valid, || {
+                    format!("concurrently adding {delta} returned {counted:?}: a wrong or overlapping range")
+                });
             }
             Some(Ok(Outcome::Unknown)) => self.count(counter::CONCURRENT_ADD_UNKNOWN),
             Some(_) => {}
@@ -439,10 +442,10 @@ fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 }
 
 /// Returns whether a policy can give up after a lost reply: it has a deadline, or never retries.
-/// Other limits on attempts do not count, because only conflicts use up attempts.
+/// `attempts(2)` cannot, because only conflicts use up attempts, and lost replies do not.
 fn may_give_up(retry: RetryPolicy) -> bool {
-    // A policy has no getters, so ask for the pause after one failure that took forever. Only a
-    // deadline or `never()` gives up then.
+    // `RetryPolicy` has no getters, so probe it: `pause` returns `None` if the policy gives up.
+    // After a single, infinitely slow attempt, only a deadline or `never()` does so.
     let failures = 1;
     let elapsed = Duration::MAX;
     let random = 0;
