@@ -21,10 +21,10 @@ impl Oracle {
         let zxid = *zxid;
         let session = *session;
         if zxid <= self.last {
-            return Err(violation(zxid, format!("it comes behind {}", self.last)));
+            return Err(violation(zxid, format!("its zxid is not above the previous one, {}", self.last)));
         }
         self.last = zxid;
-        // A write is late if a stalled server held it back while its session moved to another.
+        // A write is late if a stalled server held it back while the client changed servers.
         if *is_late {
             self.late_writes.insert(zxid);
         }
@@ -48,7 +48,7 @@ impl Oracle {
         let Some(life) = self.sessions.get(&session) else { return Ok(()) };
         let has_just_ended = life.ended.is_some_and(|(ended, _)| ended == zxid);
         match life.ephemerals.first() {
-            Some(left) if has_just_ended => Err(violation(zxid, format!("{left} outlives its session {session}"))),
+            Some(path) if has_just_ended => Err(violation(zxid, format!("{path} outlives its session {session}"))),
             Some(_) | None => Ok(()),
         }
     }
@@ -63,7 +63,7 @@ impl Oracle {
 
     fn end_session(&mut self, zxid: Zxid, session: SessionId, at: Instant) -> Result<(), Violation> {
         let Some(life) = self.live_session_mut(session) else {
-            return Err(violation(zxid, format!("session {session} ends without being there")));
+            return Err(violation(zxid, format!("session {session} ends although it is not alive")));
         };
         life.ended = Some((zxid, at));
         Ok(())
@@ -81,13 +81,13 @@ impl Oracle {
         owner: Option<SessionId>,
     ) -> Result<(), Violation> {
         if self.node(path).is_some() {
-            return Err(violation(zxid, format!("{path} is created although it is there")));
+            return Err(violation(zxid, format!("{path} is created although it already exists")));
         }
         let parent: Arc<str> = path::parent(path).unwrap_or("/").into();
         let mut parent_state = self.existing_node(zxid, &parent)?;
         if let Some(owner) = owner {
             let Some(life) = self.live_session_mut(owner) else {
-                return Err(violation(zxid, format!("{path} is created by session {owner}, which is not there")));
+                return Err(violation(zxid, format!("{path} is created by session {owner}, which is not alive")));
             };
             life.ephemerals.insert(path.clone());
         }
@@ -139,7 +139,7 @@ impl Oracle {
         let mut state = self.existing_node(zxid, path)?;
         state.version = state.version.wrapping_add(1);
         if state.version != version {
-            return Err(violation(zxid, format!("{path} gets version {version} where {} is due", state.version)));
+            return Err(violation(zxid, format!("{path} gets version {version} instead of {}", state.version)));
         }
         self.index_payload(zxid, data.as_ref());
         state.data = data;
@@ -153,13 +153,13 @@ impl Oracle {
         let mut state = self.existing_node(zxid, path)?;
         state.aversion = state.aversion.wrapping_add(1);
         if state.aversion != version {
-            return Err(violation(zxid, format!("{path} gets ACL version {version}")));
+            return Err(violation(zxid, format!("{path} gets ACL version {version} instead of {}", state.aversion)));
         }
         self.push_state(zxid, path, Some(state));
         Ok(())
     }
 
-    /// Records a change, and the watch events for it that servers withhold from clients.
+    /// Appends a change to the history. Also records which of its watch events an ACL suppresses.
     fn record_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
         // A creation or deletion also triggers the child watches of the parent.
         if kind != WatchedEventKind::NodeDataChanged {
@@ -190,12 +190,12 @@ impl Oracle {
     }
 
     fn existing_node(&self, zxid: Zxid, path: &str) -> Result<NodeState, Violation> {
-        self.node(path).cloned().ok_or_else(|| violation(zxid, format!("{path} is changed although it is not there")))
+        self.node(path).cloned().ok_or_else(|| violation(zxid, format!("{path} is changed although it does not exist")))
     }
 
     fn push_state(&mut self, zxid: Zxid, path: &Arc<str>, state: Option<NodeState>) {
         let states = self.nodes.entry(path.clone()).or_default();
-        // The parts of one transaction make one new state.
+        // If a transaction changes a node several times, keep only the final state.
         match states.last_mut() {
             Some((last, old)) if *last == zxid => *old = state,
             Some(_) | None => states.push((zxid, state)),
@@ -276,15 +276,15 @@ mod tests {
         let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
         // The session ends, but its node is not deleted.
-        let left = commit(&mut oracle, 3, vec![Effect::Ended]);
-        assert!(left.unwrap_err().what.contains("outlives"));
+        let leaked = commit(&mut oracle, 3, vec![Effect::Ended]);
+        assert!(leaked.unwrap_err().what.contains("outlives"));
 
         let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
         commit(&mut oracle, 3, vec![Effect::Ended, deleted("/e")]).unwrap();
         // The session has ended correctly, but then creates another node.
-        let late = commit(&mut oracle, 4, vec![created("/f", Some(SESSION))]);
-        assert!(late.unwrap_err().what.contains("not there"));
+        let after_end = commit(&mut oracle, 4, vec![created("/f", Some(SESSION))]);
+        assert!(after_end.unwrap_err().what.contains("not alive"));
     }
 
     /// Each case commits one transaction of `SESSION` to a fresh history, which has only the root
@@ -298,11 +298,11 @@ mod tests {
             error: &'static str,
         }
         let cases = [
-            Case { zxid: 2, effects: vec![created("/a", None), created("/a", None)], error: "is created although" },
+            Case { zxid: 2, effects: vec![created("/a", None), created("/a", None)], error: "already exists" },
             // A missing node cannot be deleted.
-            Case { zxid: 2, effects: vec![deleted("/a")], error: "is changed although" },
+            Case { zxid: 2, effects: vec![deleted("/a")], error: "does not exist" },
             // A create also changes the parent, which is missing here.
-            Case { zxid: 2, effects: vec![created("/a/b", None)], error: "is changed although" },
+            Case { zxid: 2, effects: vec![created("/a/b", None)], error: "does not exist" },
             Case {
                 zxid: 2,
                 effects: vec![created("/a", None), created("/a/b", None), deleted("/a")],
@@ -311,9 +311,9 @@ mod tests {
             // A new node has version 0, so its first write must produce version 1.
             Case { zxid: 2, effects: vec![created("/a", None), set(2)], error: "gets version 2" },
             // Zxids must increase, and the session's creation has already used zxid 1.
-            Case { zxid: 1, effects: vec![], error: "comes behind" },
+            Case { zxid: 1, effects: vec![], error: "not above the previous" },
             Case { zxid: 2, effects: vec![Effect::Began { timeout_ms: 1 }], error: "begins again" },
-            Case { zxid: 2, effects: vec![Effect::Ended, Effect::Ended], error: "ends without" },
+            Case { zxid: 2, effects: vec![Effect::Ended, Effect::Ended], error: "ends although it is not alive" },
         ];
         for Case { zxid, effects, error } in cases {
             let name = format!("{effects:?}");

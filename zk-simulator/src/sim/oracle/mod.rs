@@ -52,7 +52,7 @@ impl NodeState {
     }
 }
 
-/// The life of a session, as committed.
+/// The committed history of one session.
 #[derive(Clone, Debug)]
 pub struct Life {
     /// The transaction that created it.
@@ -76,11 +76,11 @@ pub struct Change {
     pub kind: WatchedEventKind,
 }
 
-/// What a transaction did.
+/// A summary of one committed transaction.
 #[derive(Clone, Debug)]
 pub struct Deed {
-    /// The session that requested it, or that it ends; zero for transactions of the servers
-    /// themselves.
+    /// The session that requested the transaction, or that the transaction ends. Zero for the
+    /// servers' own transactions.
     pub session: SessionId,
     /// Whether it had an effect.
     pub is_effective: bool,
@@ -120,8 +120,8 @@ impl Oracle {
         Self { events_have_zxids, ..Self::default() }
     }
 
-    /// Returns whether watch events carry the zxid of the change. Those of 3.9 do, except for
-    /// changes that happened while the client was disconnected.
+    /// Returns whether watch events carry the zxid of the change. ZooKeeper 3.9 sends it, except
+    /// for changes that happened while the client was disconnected.
     pub fn tells_zxid(&self) -> bool {
         self.events_have_zxids
     }
@@ -146,21 +146,23 @@ impl Oracle {
         self.nodes.insert(at, vec![(Zxid(0), Some(state))]);
     }
 
-    /// Returns the last transaction.
+    /// Returns the zxid of the last committed transaction.
     pub fn last(&self) -> Zxid {
         self.last
     }
 
     /// Returns the current state of a node, or `None` if it does not exist.
     pub fn node(&self, path: &str) -> Option<&NodeState> {
-        self.nodes.get(path)?.last()?.1.as_ref()
+        let (_since, state) = self.nodes.get(path)?.last()?;
+        state.as_ref()
     }
 
     /// Returns the state of a node after a transaction.
     pub fn node_at(&self, path: &str, zxid: Zxid) -> Option<&NodeState> {
         let states = self.nodes.get(path)?;
-        let after = states.partition_point(|(since, _)| *since <= zxid);
-        states[..after].last()?.1.as_ref()
+        let first_later = states.partition_point(|(since, _)| *since <= zxid);
+        let (_since, state) = states[..first_later].last()?;
+        state.as_ref()
     }
 
     /// Returns the data of a node, which is empty if it is null or the node does not exist.
@@ -173,8 +175,8 @@ impl Oracle {
         self.node_at(path, zxid).and_then(|node| node.data.as_deref()).unwrap_or_default()
     }
 
-    /// Returns the state of a node after transaction `from`, and each later state up to and
-    /// including that after `to`. `None` means that the node did not exist.
+    /// Returns all states of a node from zxid `from` to zxid `to`, inclusive. The first is
+    /// `node_at(path, from)`. `None` means that the node did not exist.
     pub fn states(&self, path: &str, from: Zxid, to: Zxid) -> Vec<Option<&NodeState>> {
         let Some(states) = self.nodes.get(path) else { return vec![None] };
         let first_later = states.partition_point(|(since, _)| *since <= from);
@@ -219,7 +221,7 @@ impl Oracle {
         self.transaction(zxid)
     }
 
-    /// Looks up a committed transaction. Its public name is [`deed`](Self::deed).
+    /// The same as [`deed`](Self::deed), for use within this crate.
     pub(crate) fn transaction(&self, zxid: Zxid) -> Option<&Deed> {
         self.transactions.get(&zxid)
     }
@@ -233,7 +235,7 @@ impl Oracle {
         self.writes_by_payload.get(data).map_or(&[], Vec::as_slice)
     }
 
-    /// Records whether clients may read a node from now on.
+    /// Marks a node as hidden (unreadable for all clients), or as readable again.
     pub(crate) fn set_hidden(&mut self, path: &str, is_hidden: bool) {
         if is_hidden {
             self.hidden.insert(path.into());

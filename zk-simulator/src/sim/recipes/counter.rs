@@ -1,12 +1,15 @@
-//! Coverage counters whose labels do not explain themselves. The labels appear in reports and in
-//! [`Workload::counters`](crate::sim::Workload::counters). Workloads spell out all other labels.
+//! Names for coverage counters, which record that a simulated run has reached a case.
+//!
+//! Each constant names the case. Its value is the label that appears in reports and in
+//! [`Workload::counters`](crate::sim::Workload::counters). `UNKNOWN` means that a call could not
+//! tell whether it was applied.
 
-// Attempts to acquire a lock or to take an item. An acquire ends with its session only with
-// `stay_in_session`.
+// Attempts to acquire a lock or to take an item.
 pub(super) const TRY_SUCCEEDED: &str = "tried and taken";
 pub(super) const TRY_GOT_NOTHING: &str = "tried in vain";
 pub(super) const TIMED_OUT: &str = "not had in time";
 pub(super) const ACQUIRE_CANCELLED: &str = "given up";
+/// The `stay_in_session` option made an acquire end together with its session.
 pub(super) const ACQUIRE_ENDED_WITH_SESSION: &str = "stayed in its session";
 
 // Guards.

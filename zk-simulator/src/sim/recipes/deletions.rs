@@ -21,14 +21,25 @@ const UNRELATED: [&str; 2] = ["/tree-beside", "/tre"];
 
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 
+// Labels of coverage counters.
+const NOTHING_TO_DELETE: &str = "there was none";
+const RECREATED_BEFORE_RETURN: &str = "made anew since";
+const CANCELLED: &str = "dropped";
+const DELETED_AFTER_FAULTS: &str = "deleted at rest";
+
 workload! {
     /// Recursive deletions of trees.
     pub struct Deletions;
     name: "deletions",
     script: Deletions,
-    // "there was none": the call deleted no node. "made anew since": the root existed again when
-    // the call returned. "dropped": the call was cancelled. "at rest": after the faults had ended.
-    counters: ["deleted", "deleted several nodes", "there was none", "made anew since", "dropped", "deleted at rest"],
+    counters: [
+        "deleted",
+        "deleted several nodes",
+        NOTHING_TO_DELETE,
+        RECREATED_BEFORE_RETURN,
+        CANCELLED,
+        DELETED_AFTER_FAULTS,
+    ],
 }
 
 impl Script for Deletions {
@@ -56,7 +67,7 @@ impl Worker<Deletions> {
             if self.once_in(6) {
                 let deletion = delete_recursive(&self.client, tree);
                 let was_cancelled = self.cancel_within_polls(MAX_POLLS_BEFORE_CANCEL, deletion).await.is_none();
-                self.count_if(was_cancelled, "dropped");
+                self.count_if(was_cancelled, CANCELLED);
             } else {
                 self.delete_once(tree).await;
             }
@@ -68,7 +79,7 @@ impl Worker<Deletions> {
         // The faults have ended, but writers may still be finishing their last edits.
         if self.sleep(Duration::from_secs(10)).await.is_ok() {
             let was_deleted = self.delete_once(TREES[0]).await;
-            self.count_if(was_deleted, "deleted at rest");
+            self.count_if(was_deleted, DELETED_AFTER_FAULTS);
         }
         self.wait_for_shutdown().await;
     }
@@ -88,13 +99,13 @@ impl Worker<Deletions> {
         // client has ended, or an injected quota or ACL at or below `tree` explains it.
         let Some(count) = self.checked_call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
         self.count(match count {
-            0 => "there was none",
+            0 => NOTHING_TO_DELETE,
             1 => "deleted",
             _ => "deleted several nodes",
         });
         self.expect(self.oracle(|oracle| check_deleted(oracle, tree, since, count)));
         // If the root exists now, a writer has already created it again.
-        self.count_if(self.committed_tree_has(tree), "made anew since");
+        self.count_if(self.committed_tree_has(tree), RECREATED_BEFORE_RETURN);
         true
     }
 }
@@ -105,12 +116,12 @@ impl Worker<Deletions> {
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
     // `states` lists each state of the root between two zxids, with `None` for absence.
     let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
-    ensure(was_absent, Deletions::CHECK, || format!("{tree} was there all the time"))?;
+    ensure(was_absent, Deletions::CHECK, || format!("deleting {tree} succeeded, but it was never absent"))?;
     // `ancestors` begins with the path itself, so the tree's root counts too.
     let is_in_tree = |change: &&Change| path::ancestors(&change.path).any(|above| above == tree);
     let changes = oracle.changes_since(since).iter().filter(is_in_tree);
     let deleted = changes.filter(|change| change.kind == WatchedEventKind::NodeDeleted).count();
     ensure(deleted >= count, Deletions::CHECK, || {
-        format!("{count} nodes of {tree} were deleted, and only {deleted} were")
+        format!("the call reported {count} deleted nodes in {tree}, but the history has only {deleted}")
     })
 }

@@ -1,5 +1,5 @@
-//! Simulates clients that campaign with a [`LeaderLatch`] or observe the leader, while operators
-//! delete and overwrite their nodes.
+//! Simulates clients that campaign with a [`LeaderLatch`] or observe the leader. Leaders also act
+//! as *operators*: they delete and overwrite election nodes directly, bypassing the recipe.
 //!
 //! Each leader writes its fencing token to a common node. If a former leader with token 5 could
 //! write after its successor with token 8, the token would decrease, and the run would fail.
@@ -65,6 +65,12 @@ const POLICIES: [OnSuspend; 4] =
 /// Longer than a task takes to learn of a state that its client already knows.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(20);
 
+// Labels of coverage counters.
+const LEADS_WHILE_DISCONNECTED: &str = "leads without a link";
+const LEAD_CANCELLED: &str = "withdrawn at once";
+const LEAD_TIMED_OUT: &str = "work given up";
+const LOST_DURING_WORK: &str = "work cut short";
+
 workload! {
     /// Elections that clients campaign in.
     pub struct Elections;
@@ -74,7 +80,7 @@ workload! {
         // Cases that runs should reach. `count` records them.
         "leads",
         "leads again in the same term",
-        "leads without a link",
+        LEADS_WHILE_DISCONNECTED,
         "lost: Suspended",
         "lost: Presumed",
         "lost: SessionOver",
@@ -83,10 +89,10 @@ workload! {
         "refused",
         "over",
         "withdrawn",
-        "withdrawn at once",
+        LEAD_CANCELLED,
         "led to the end of the work",
-        "work cut short",
-        "work given up",
+        LOST_DURING_WORK,
+        LEAD_TIMED_OUT,
         "guarded write",
         "guarded write refused",
         "epoch",
@@ -156,7 +162,9 @@ impl Script for Participants {
         let token = numbers.next().unwrap_or(0);
         let last = self.last_epochs[index].replace(Epoch { number: epoch, token });
         let is_next = epoch == last.number + 1 && token > last.token;
-        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {} of {}", last.number, last.token))
+        ensure(is_next, "epoch", || {
+            format!("epoch {epoch} (token {token}) must not follow epoch {} (token {})", last.number, last.token)
+        })
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -165,11 +173,15 @@ impl Script for Participants {
 
     /// Runs after the simulator has killed the process with this number.
     fn killed(&self, process: u32) {
-        self.remaining.borrow_mut().retain(|participant| participant.process != process);
+        self.drop_roles_of(process);
     }
 }
 
 impl Participants {
+    fn drop_roles_of(&self, process: u32) {
+        self.remaining.borrow_mut().retain(|participant| participant.process != process);
+    }
+
     /// Checks that there are as many nodes as candidates, that only the owner of the oldest node
     /// leads, and that observers see this leader. Runs *at rest*: when faults have ended, and
     /// clients have had time to finish.
@@ -190,23 +202,25 @@ impl Participants {
                         candidates += 1;
                         leading.push(term.path().to_owned());
                     }
-                    Leadership::Refused(error) => return violation(format!("P{process} is refused: {error}")),
+                    Leadership::Refused(error) => {
+                        return violation(format!("P{process} still reports an error: {error}"));
+                    }
                     _ => candidates += 1,
                 },
                 Role::Observer(observation) => {
                     let seen = observation.now();
                     if !is_observation_right(&seen, first, oracle) {
-                        return violation(format!("P{process} sees {seen:?}, the first is {first:?}"));
+                        return violation(format!("P{process} sees {seen:?}, but the oldest node is {first:?}"));
                     }
                 }
             }
         }
         if queue.len() != candidates {
-            return violation(format!("{candidates} stand, and the nodes are {queue:?}"));
+            return violation(format!("expected one node for each of {candidates} candidates, found {queue:?}"));
         }
         let only_first_leads = leading == first.as_slice();
         if !only_first_leads {
-            return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
+            return violation(format!("only the oldest node {first:?} should lead, but the leaders are {leading:?}"));
         }
         Ok(())
     }
@@ -267,8 +281,7 @@ impl Worker<Participants> {
         }
         drop(self);
         process.reached(Phase::Leaving).await;
-        // Drops the roles, as if the process had been killed.
-        shared.killed(process.number());
+        shared.drop_roles_of(process.number());
     }
 
     /// Campaigns and withdraws repeatedly while faults happen. Then stays in one election until the
@@ -345,27 +358,25 @@ impl Worker<Participants> {
         let violation = |what: &str| self.fail("alternation", format!("{what}: {last_seen:?}, then {current:?}"));
         match current {
             Leadership::Leading(term) => {
-                // `changed` must report a loss between two gains.
                 if last_seen.is_leading() {
-                    violation("gains what it has");
+                    violation("gained leadership twice without a loss in between");
                 }
                 match latest_term.replace(term.clone()) {
                     Some(before) if before == *term => self.count("leads again in the same term"),
                     Some(before) if before.fencing_token() >= term.fencing_token() => {
-                        violation("the token does not grow")
+                        violation("the fencing token of a new term did not increase")
                     }
                     Some(_) | None => self.count("leads"),
                 }
-                // The token must be the `czxid` of the leader's node. `None` means that the node is
-                // already deleted.
+                // Skip the next check if the leader's node is already deleted.
                 let Some(czxid) = self.committed_czxid(term.path()) else { return };
                 if u64::try_from(czxid.0) != Ok(term.fencing_token().0) {
-                    violation("the token is not that of the node");
+                    violation("the fencing token is not the czxid of the leader's node");
                 }
             }
             Leadership::Lost(token, loss) => {
                 if latest_term.as_ref().is_some_and(|term| *token < term.fencing_token()) {
-                    violation("loses an old term");
+                    violation("reported the loss of a term older than its latest");
                 }
                 self.count(match loss {
                     LeadershipLoss::Suspended => "lost: Suspended",
@@ -373,11 +384,11 @@ impl Worker<Participants> {
                     LeadershipLoss::SessionOver => "lost: SessionOver",
                     LeadershipLoss::Removed => "lost: Removed",
                     LeadershipLoss::GivenUp => "lost: GivenUp",
-                    _ => return violation("an unknown loss"),
+                    _ => return violation("unknown `LeadershipLoss` variant"),
                 });
             }
             Leadership::Refused(error) if self.is_expected_error(campaign, error) => self.count("refused"),
-            Leadership::Refused(_) => violation("is refused"),
+            Leadership::Refused(_) => violation("got an error that no injected fault explains"),
             Leadership::Over => self.count("over"),
             _ => {}
         }
@@ -401,14 +412,14 @@ impl Worker<Participants> {
             // `GiveUpNow`: a disconnect ends the leadership at once.
             _ => false,
         };
-        // `may_lead` applies only to `state`, so skip the check if that changes during the delay.
+        // Skip the check if the client's state changes during the delay, which outdates `may_lead`.
         if self.sleep(NOTIFICATION_DELAY).await.is_ok() && self.client.state() == state && candidate.is_leading() {
-            self.count("leads without a link");
-            self.ensure(may_lead, "policy", || format!("leads while the session is {state:?}, by {on_suspend:?}"));
+            self.count(LEADS_WHILE_DISCONNECTED);
+            self.ensure(may_lead, "policy", || format!("still leads in state {state:?}, which {on_suspend:?} forbids"));
         }
     }
 
-    /// Does one random thing that leaders do, or interferes as operators do.
+    /// Makes one random call, either as the leader or as an operator.
     async fn act_as_leader(&self, campaign: &Campaign, term: &Term) {
         let election = &ELECTIONS[campaign.election];
         let candidate = &campaign.candidate;
@@ -454,10 +465,10 @@ impl Worker<Participants> {
             };
             match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
-                Ok(Ok(LeadOutcome::Lost(_))) => self.count("work cut short"),
+                Ok(Ok(LeadOutcome::Lost(_))) => self.count(LOST_DURING_WORK),
                 Ok(Err(error)) if self.has_client_ended() || self.is_expected_error(campaign, &error) => return,
                 Ok(Err(error)) => self.report_violation(error.to_string()),
-                Err(_timed_out) => self.count("work given up"),
+                Err(_timed_out) => self.count(LEAD_TIMED_OUT),
             }
             if self.have_faults_ended() {
                 return;
@@ -471,7 +482,7 @@ impl Worker<Participants> {
         let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
         let led = self.client.timeout(self.millis(1, 3_000), led).await;
         let was_cancelled = matches!(led, Ok(None));
-        self.count_if(was_cancelled, "withdrawn at once");
+        self.count_if(was_cancelled, LEAD_CANCELLED);
     }
 }
 

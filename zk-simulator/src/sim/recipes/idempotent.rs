@@ -49,11 +49,10 @@ impl Worker<IdempotentWrites> {
     /// Writes to a node until a call fails. Then continues with a new node, because the state of
     /// the old one may be unknown.
     async fn write_nodes(self, task: usize) {
-        let mut nodes = 0;
+        let mut node_number = 0;
         let write_next = async || {
-            nodes += 1;
-            // The path consists of the numbers of the process, of its task, and of the task's node.
-            self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.process_number())).await;
+            node_number += 1;
+            self.write_until_error(&format!("{ROOT}/{}-{task}-{node_number}", self.process_number())).await;
         };
         self.repeat_then_idle(Pause { max_ms: 500 }, write_next).await;
     }
@@ -111,8 +110,8 @@ impl Worker<IdempotentWrites> {
     fn check_failed_write(&self, scope: &CallScope, path: &str, zxid_at_call: Zxid, error: &Error) {
         let is_explained = if error.is_certainly_not_applied() {
             self.check_unchanged(path, zxid_at_call);
-            // Recipes retry a throttled request, but this call fails if its first attempt is
-            // throttled. So any injected refusal is allowed.
+            // Any injected refusal is allowed. That includes throttling, because an idempotent
+            // write fails if its first attempt is throttled.
             self.is_injected_refusal(scope, error)
         } else {
             // The outcome stays unknown if the server refuses the resent write, or the read that
@@ -122,7 +121,7 @@ impl Worker<IdempotentWrites> {
                 && (was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::QuotaExceeded))
         };
         if !is_explained {
-            // Still allows the errors that any call may get, such as the end of the client.
+            // Fails the run, except for errors that any call may get, such as `Error::Ended`.
             self.check_error(scope, error);
         }
     }
@@ -153,7 +152,7 @@ impl Worker<IdempotentWrites> {
     /// Fails the run if the ensemble has committed a change of `path` after `since`.
     fn check_unchanged(&self, path: &str, since: Zxid) {
         let change = self.oracle(|oracle| oracle.changes_since(since).iter().find(|it| &*it.path == path).cloned());
-        self.require(change.is_none(), || format!("no call accounts for {change:?}"));
+        self.require(change.is_none(), || format!("{path} should be unchanged since {since}, but found {change:?}"));
     }
 }
 

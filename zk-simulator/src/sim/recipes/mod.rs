@@ -2,17 +2,18 @@
 //! the committed history.
 //!
 //! Begin with [`script`], which says what a workload consists of, and with [`task`], which has the
-//! shared helpers. [`contention`] (locks and semaphores), [`caches`], [`kept`] and [`queues`] each
-//! group related workloads. The other recipes have a module each.
+//! shared helpers. [`contention`] (locks and semaphores), [`caches`], [`kept`] (nodes that are
+//! recreated when lost) and [`queues`] each group related workloads. The other recipes have a
+//! module each.
 //!
 //! A stalled server can cause a *late write*: one that is applied after later requests of its
-//! session. Recipes have four defences against that. Each workload below tests one, by injecting
-//! mostly server stalls in every fourth run:
+//! session. Recipes have four defences against late writes, and each workload below tests one. In
+//! a quarter of these workloads' runs, most injected faults are server stalls.
 //!
 //! * `barriers`: wait until the write can no longer arrive;
 //! * `kept-nodes`: delete the node that the write creates;
-//! * `numbers`: create the write's marker node first, so that the write fails;
-//! * `queues`: resend the write with a receipt node, so that only one copy succeeds.
+//! * `numbers`: the write also creates a marker node, so create that node first to make it fail;
+//! * `queues`: resend the write. Each copy creates the same receipt node, so only one succeeds.
 
 /// Defines a workload, each run of which begins with a new [`Script`](script::Script). `counters`
 /// lists the events that the script must [count](super::Process::count) at least once over many

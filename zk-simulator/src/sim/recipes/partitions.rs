@@ -51,6 +51,12 @@ const RELEASE: ReleaseSpec =
 /// them becomes an active member. The others are `Blocked` until that node is deleted.
 const COMMON_ID: &str = "common";
 
+// Labels of coverage counters.
+const ASSIGNED: &str = "handed out";
+const ENDED_BY_REASSIGNMENT: &str = "asked for: Reassigned";
+const ENDED_BY_LEAVING: &str = "asked for: Left";
+const RELEASED_VOLUNTARILY: &str = "given back unasked";
+
 /// Partitions that the members of a group share.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Partitions;
@@ -62,15 +68,15 @@ impl Workload for Partitions {
 
     fn counters(&self) -> &'static [&'static str] {
         &[
-            "handed out",
-            "asked for: Reassigned",
-            "asked for: Left",
+            ASSIGNED,
+            ENDED_BY_REASSIGNMENT,
+            ENDED_BY_LEAVING,
             "lost: Presumed",
             "lost: SessionOver",
             "lost: Removed",
             "in doubt",
             counter::HELD_AGAIN_AFTER_DOUBT,
-            "given back unasked",
+            RELEASED_VOLUNTARILY,
             "released",
             "dropped",
             "guarded write",
@@ -150,27 +156,30 @@ impl Script for PartitionScript {
         // If a lock node is deleted, the next member can take over before the old holder hears of
         // it. That overlap is allowed, so count only holders whose node exists.
         self.assumed_holds.with_existing_node(oracle).into_iter().try_for_each(|partition| {
-            ensure(owned.insert(partition), Self::CHECK, || format!("two have {}", PARTITIONS[partition]))
+            ensure(owned.insert(partition), Self::CHECK, || format!("two members hold {}", PARTITIONS[partition]))
         })
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let of_live_clients = self.members.of_live_clients();
+        let members = self.members.of_live_clients();
         // `Present` means that the member believes it has its node in the group.
         let has_node = |member: &&Member| matches!(member.handle.membership().state(), KeptState::Present(_));
-        let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(has_node).collect();
-        of_live_clients.iter().try_for_each(|member| check_member(member, &active))?;
+        let active: Vec<&Member> = members.iter().map(|member| &member.value).filter(has_node).collect();
+        members.iter().try_for_each(|member| check_member(member, &active))?;
         let member_nodes = oracle.children(&format!("{PATH}/members")).count();
-        ensure(member_nodes == active.len(), Self::CHECK, || format!("{} think that they are members", active.len()))?;
+        ensure(member_nodes == active.len(), Self::CHECK, || {
+            format!("{} members report `Present`, but there are {member_nodes} member nodes", active.len())
+        })?;
         self.check_holders(oracle, &active)?;
         self.check_partition_counts_are_even(&active)
     }
 }
 
 impl PartitionScript {
-    /// Members divide their set only among those with the same set. So a partition that is in both
-    /// sets, such as `p1`, has two contenders for its lock if both sets are in use. Exactly one
-    /// contender must hold the lock.
+    /// Checks that each partition in use has one holder, and the right number of lock nodes.
+    ///
+    /// The members that use one of the `PARTITION_SETS` divide it among themselves. If both sets
+    /// are in use, `p1` is therefore assigned once per set, and two members contend for its lock.
     fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
         let assigned = self.assigned.all();
         let held_with_lock_node = self.assumed_holds.with_existing_node(oracle);
@@ -179,14 +188,14 @@ impl PartitionScript {
             let expected_contenders = sets_in_use.iter().filter(|set| PARTITION_SETS[**set].contains(name)).count();
             let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
             ensure(contenders == expected_contenders, Self::CHECK, || {
-                format!("{contenders} have {name} or wait for it, and {expected_contenders} are to")
+                format!("expected {expected_contenders} lock nodes for {name}, found {contenders}")
             })?;
 
             let expected_holders = expected_contenders.min(1);
             let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
             let holders = held_with_lock_node.iter().filter(|partition| **partition == index).count();
             ensure(assignments == expected_holders && holders == expected_holders, Self::CHECK, || {
-                format!("{name} is assigned {assignments} times, and rightly held by {holders}")
+                format!("{name} has {assignments} assignments and {holders} holders, expected {expected_holders} each")
             })?;
         }
         Ok(())
@@ -202,7 +211,7 @@ impl PartitionScript {
         let count = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
         let counts: Vec<usize> = active.iter().map(count).collect();
         let is_even = counts.iter().all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1));
-        ensure(is_even, Self::CHECK, || format!("the shares are {counts:?}"))
+        ensure(is_even, Self::CHECK, || format!("the members' partition counts differ by more than one: {counts:?}"))
     }
 }
 
@@ -213,7 +222,8 @@ fn lists_exactly(reported: &[Arc<str>], members: &[&Member]) -> bool {
     reported.iter().map(|id| &**id).eq(ids)
 }
 
-/// Checks at rest that a member knows all members that have a node.
+/// Checks at rest that `member` lists exactly the `active` members. It must be active itself, or
+/// wait for `COMMON_ID` without any partitions.
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
     let state = member.handle.state();
     let membership = member.handle.membership().state();
@@ -228,7 +238,10 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
     match membership {
         KeptState::Present(_) if is_up_to_date => Ok(()),
         KeptState::Blocked { .. } if is_up_to_date && expects_no_partitions && member.id == COMMON_ID => Ok(()),
-        _ => Err(member.violation("partitions", format!("as {} is {membership:?}, {state:?}", member.id))),
+        _ => Err(member.violation(
+            "partitions",
+            format!("has member {} in a wrong final state: {membership:?}, {state:?}", member.id),
+        )),
     }
 }
 
@@ -303,26 +316,25 @@ impl Worker<PartitionScript> {
         }
     }
 
-    /// Works on a partition while operators interfere, and then releases it.
+    /// Uses a partition, and then releases it.
     async fn hold(self, member_number: u64, partition: Partition) {
         let name = partition.name();
         let index = PARTITIONS.iter().position(|other| *other == name).unwrap_or_default();
         let assignment = Assignment { member: member_number, partition: index };
         let is_new = self.shared.assigned.all().iter().all(|other| other.value != assignment);
-        self.require(is_new, || format!("share {member_number} is handed {name} and has not given it back"));
+        self.require(is_new, || format!("share {member_number} was assigned {name} again before releasing it"));
         // `note` writes to the run's trace. `held()` is the guard of the partition's lock.
         self.note(|| format!("share {member_number} is handed {name}: {}", partition.held().path()));
-        self.count("handed out");
+        self.count(ASSIGNED);
         // The checks see these two entries until they are dropped.
         let registered = self.shared.assigned.add(&self, assignment);
         let assumed_hold = self.shared.assumed_holds.insert(partition.held().path(), index);
 
-        // "asked for" means that the recipe has asked the member to release the partition.
         match self.use_partition(&partition, GUARDED[index]).await {
-            Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
-            Some(PartitionEnd::Left) => self.count("asked for: Left"),
+            Some(PartitionEnd::Reassigned) => self.count(ENDED_BY_REASSIGNMENT),
+            Some(PartitionEnd::Left) => self.count(ENDED_BY_LEAVING),
             Some(PartitionEnd::Lost(loss)) => self.count_loss(loss),
-            Some(other) => self.report_violation(format!("an unknown end: {other:?}")),
+            Some(other) => self.report_violation(format!("unknown `PartitionEnd` variant: {other:?}")),
             None => {}
         }
 
@@ -339,6 +351,8 @@ impl Worker<PartitionScript> {
 
     /// Writes under the partition's lock until the recipe ends the assignment, and returns the
     /// reason. Returns `None` if the member stops first.
+    ///
+    /// Sometimes also acts as an *operator*, and deletes a lock or member node directly.
     async fn use_partition(&self, partition: &Partition, guarded: &str) -> Option<PartitionEnd> {
         let held = partition.held();
         let mut previous_status = LockStatus::Held;
@@ -347,7 +361,7 @@ impl Worker<PartitionScript> {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,
                 1 => self.delete_random_member().await,
                 2 => {
-                    self.count("given back unasked");
+                    self.count(RELEASED_VOLUNTARILY);
                     return None;
                 }
                 _ => {

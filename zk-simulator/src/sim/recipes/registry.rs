@@ -55,9 +55,9 @@ impl<T> Clone for Registry<T> {
 }
 
 impl<T> Entry<T> {
-    /// Removes the entry from its registry.
+    /// Returns the value. This drops the only strong reference, so the entry is no longer listed.
     pub(super) fn into_value(self: Rc<Self>) -> T {
-        Rc::into_inner(self).expect("only its task keeps an entry").value
+        Rc::into_inner(self).expect("only the owning task holds a strong reference").value
     }
 
     /// Returns a failure of the check named `check`. Its message has the owner's process number.
@@ -91,16 +91,16 @@ impl<T> Default for AssumedHolds<T> {
 }
 
 impl<T: Copy> AssumedHolds<T> {
-    /// Records that a client thinks it holds `what` from now on, through the node at `path`.
-    pub(super) fn insert(&self, path: &str, what: T) -> HoldGuard<T> {
-        self.0.borrow_mut().insert(path.to_owned(), what);
+    /// Records that a client believes it holds `resource`. `path` is its lock or lease node.
+    pub(super) fn insert(&self, path: &str, resource: T) -> HoldGuard<T> {
+        self.0.borrow_mut().insert(path.to_owned(), resource);
         HoldGuard { assumed_holds: self.clone(), path: path.to_owned() }
     }
 
     /// Returns the locks or leases whose nodes still exist in `oracle`, the committed tree. Once a
     /// node is deleted, another client may rightly take over before the old holder learns of that.
     pub(super) fn with_existing_node(&self, oracle: &Oracle) -> Vec<T> {
-        self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
+        self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, held)| *held).collect()
     }
 }
 

@@ -34,7 +34,7 @@ const RELEASES: &str = "/config/releases";
 /// Has a child for each release that is being written.
 const WRITING: &str = "/config/writing";
 
-/// The `Version::number` that the codec rejects, to test how subscribers handle a configuration
+/// The `TestConfig::number` that the codec rejects, to test how subscribers handle a configuration
 /// that the application finds invalid.
 const INVALID_NUMBER: u64 = 13;
 
@@ -51,6 +51,10 @@ const SETTINGS_PER_BATCH: usize = 3;
 /// How many views a subscriber checks at most before it subscribes again.
 const MAX_VIEWS: usize = 30;
 
+// Labels of coverage counters.
+const CONDITIONAL_PUBLISH_APPLIED: &str = "published as expected";
+const CONDITIONAL_PUBLISH_NOT_APPLIED: &str = "not published: it was not as expected";
+
 // `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Releases of configurations.
@@ -64,8 +68,8 @@ workload! {
         "seen rejected, with an older value",
         "published",
         "published in several steps",
-        "published as expected",
-        "not published: it was not as expected",
+        CONDITIONAL_PUBLISH_APPLIED,
+        CONDITIONAL_PUBLISH_NOT_APPLIED,
         "switched",
         "not switched",
         "outcome unknown",
@@ -77,10 +81,10 @@ workload! {
     ],
 }
 
-/// One version of the test configuration. Each of its [`setting_count`] settings contains both
-/// fields, so that a mix of two releases is detected. It is unrelated to a node's `Stat::version`.
+/// The content of a release. Each of its [`setting_count`] settings contains both fields, so that
+/// a mix of two releases is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Version {
+struct TestConfig {
     /// Unique for each call that publishes.
     publication: u64,
     /// A random number that determines the number of settings, and whether the release is valid.
@@ -88,28 +92,28 @@ struct Version {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct VersionCodec;
+struct TestCodec;
 
-type Releases = ConfigReleases<VersionCodec>;
+type Releases = ConfigReleases<TestCodec>;
 
-impl ReleaseCodec for VersionCodec {
-    type Value = Version;
+impl ReleaseCodec for TestCodec {
+    type Value = TestConfig;
 
-    fn read(&self, settings: &Settings) -> Result<Version, CodecError> {
+    fn read(&self, settings: &Settings) -> Result<TestConfig, CodecError> {
         let first =
-            settings.values().next().and_then(|data| parse_version(data)).ok_or_else(|| CodecError::new("nothing"))?;
+            settings.values().next().and_then(|data| parse_config(data)).ok_or_else(|| CodecError::new("nothing"))?;
         if setting_count(first.number) != settings.len() as u64
-            || settings.values().any(|data| parse_version(data) != Some(first))
+            || settings.values().any(|data| parse_config(data) != Some(first))
         {
             // An error would make the recipe hide this mixed or incomplete release. Return a
-            // version that is never published instead, so that `check_view` fails.
-            return Ok(Version { publication: 0, number: 0 });
+            // config that is never published instead, so that `check_view` fails.
+            return Ok(TestConfig { publication: 0, number: 0 });
         }
         if first.number == INVALID_NUMBER { Err(CodecError::new("unwanted")) } else { Ok(first) }
     }
 
-    fn write(&self, version: &Version) -> Settings {
-        let Version { publication, number } = version;
+    fn write(&self, config: &TestConfig) -> Settings {
+        let TestConfig { publication, number } = config;
         let text: Bytes = format!("{publication} {number}").into();
         (0..setting_count(*number)).map(|index| (format!("db/{index}"), text.clone())).collect()
     }
@@ -159,8 +163,8 @@ impl Publications {
 
     /// Checks that the release that became current at `switched_at` was not reported as failed.
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
-        let Some(version) = version_of(oracle, name) else { return Ok(()) };
-        let Some(reported_at) = self.not_applied.borrow().get(&version.publication).copied() else { return Ok(()) };
+        let Some(config) = config_of(oracle, name) else { return Ok(()) };
+        let Some(reported_at) = self.not_applied.borrow().get(&config.publication).copied() else { return Ok(()) };
         // The recipe sets the pointer with an expected `Stat::version`. Once that has changed, a
         // delayed write must fail, so the recipe reports it as not applied. But a recreated node
         // starts again at 0, so this sequence is allowed:
@@ -173,7 +177,7 @@ impl Publications {
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
         let is_allowed = oracle.is_late_write(switched_at) && was_recreated;
-        ensure(is_allowed, Self::CHECK, || format!("{version:?} was not published, and is current"))
+        ensure(is_allowed, Self::CHECK, || format!("{config:?} was reported as not applied, but became current later"))
     }
 }
 
@@ -193,19 +197,21 @@ fn check_deletion_mark(change: &Change, oracle: &Oracle) -> Result<(), Violation
 fn check_release_is_complete(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     let release = format!("{RELEASES}/{name}");
     let state = String::from_utf8_lossy(oracle.data(&release));
-    let found: Vec<_> = oracle.children(&release).map(|path| parse_version(oracle.data(path))).collect();
+    let found: Vec<_> = oracle.children(&release).map(|path| parse_config(oracle.data(path))).collect();
     let has_all_settings = match found.first() {
-        Some(Some(version)) => setting_count(version.number) == found.len() as u64,
+        Some(Some(config)) => setting_count(config.number) == found.len() as u64,
         _ => false,
     };
-    let is_one_version = found.iter().all(|version| *version == found[0]);
-    let is_whole = state.starts_with("published ") && has_all_settings && is_one_version;
-    ensure(is_whole, "releases", || format!("{name} is the current release, says {state:?}, and has {found:?}"))
+    let is_one_config = found.iter().all(|config| *config == found[0]);
+    let is_whole = state.starts_with("published ") && has_all_settings && is_one_config;
+    ensure(is_whole, "releases", || {
+        format!("the current release {name} is incomplete or mixed: state {state:?}, settings {found:?}")
+    })
 }
 
 impl Worker<Publications> {
     fn releases(&self) -> Releases {
-        let releases = ConfigReleases::new(&self.client, PATH, VersionCodec).expect("the path is valid");
+        let releases = ConfigReleases::new(&self.client, PATH, TestCodec).expect("the path is valid");
         // `keep` is how many of the newest releases survive `prune`, which deletes old ones.
         releases.keep(self.between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
@@ -234,52 +240,54 @@ impl Worker<Publications> {
     fn check_view(
         &self,
         scope: &CallScope,
-        previous: &ReleaseView<Version>,
-        seen: &ReleaseView<Version>,
+        previous: &ReleaseView<TestConfig>,
+        seen: &ReleaseView<TestConfig>,
     ) -> Result<(), Violation> {
-        // In this message, "behind" means that `seen` came after `previous`.
-        let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {previous:?}")));
+        let violation =
+            |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?}, previously {previous:?}")));
         self.count_if(seen.is_stale(), "seen stale");
         // `set_by` is the zxid of the write to the pointer that the view reflects.
         let Some(set_by) = seen.set_by() else {
             self.count("seen absent");
             let has_content_without_pointer = seen.value().is_some() || seen.rejected().is_some();
-            return if has_content_without_pointer { violation("something of nothing") } else { Ok(()) };
+            return if has_content_without_pointer { violation("the view has content but no pointer") } else { Ok(()) };
         };
         // Reads never go backwards, even across sessions.
         if previous.set_by().is_some_and(|previous| set_by < previous) {
-            return violation("an older release");
+            return violation("the view went back to an older pointer write");
         }
         let name = self.oracle(|oracle| current_release_at(oracle, set_by));
-        let version = name.as_ref().and_then(|name| self.oracle(|oracle| version_of(oracle, name)));
-        let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
-        let is_invalid = version.number == INVALID_NUMBER;
+        let config = name.as_ref().and_then(|name| self.oracle(|oracle| config_of(oracle, name)));
+        let (Some(name), Some(config)) = (name, config) else {
+            return violation("the view's pointer names no committed release");
+        };
+        let is_invalid = config.number == INVALID_NUMBER;
         // A subscriber that cannot use the current release reports why, and keeps its last good
         // value, if it has one.
         if seen.rejected().is_some() {
             if is_invalid || self.shared.is_damaged(&name) {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
             } else if !self.is_denied_by_fault(scope, seen) {
-                return violation("a good release that was rejected");
+                return violation("a valid release was rejected");
             }
             return Ok(());
         }
         if is_invalid {
-            return violation("an unwanted release");
+            return violation("an invalid release was accepted");
         }
-        if seen.name() != Some(&*name) || seen.value() != Some(&version) {
-            return violation("not what was current");
+        if seen.name() != Some(&*name) || seen.value() != Some(&config) {
+            return violation("the view differs from the release that the pointer named");
         }
         self.count("seen");
         Ok(())
     }
 
     /// Returns whether an injected ACL on the paths of `scope` explains why the view is unreadable.
-    fn is_denied_by_fault(&self, scope: &CallScope, seen: &ReleaseView<Version>) -> bool {
+    fn is_denied_by_fault(&self, scope: &CallScope, seen: &ReleaseView<TestConfig>) -> bool {
         is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth))
     }
 
-    /// Publishes in random ways, rolls back, deletes, and damages releases.
+    /// Randomly publishes, rolls back and prunes releases, or deletes a setting or the pointer.
     async fn run_publisher(self) {
         let followed = self.releases().follow().expect("the path is valid");
         let random_call = async || self.make_random_call(&followed).await;
@@ -290,7 +298,7 @@ impl Worker<Publications> {
         self.wait_for_shutdown().await;
     }
 
-    async fn make_random_call(&self, followed: &FollowedRelease<Version>) {
+    async fn make_random_call(&self, followed: &FollowedRelease<TestConfig>) {
         let releases = self.releases();
         // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang("to write releases");
@@ -315,29 +323,31 @@ impl Worker<Publications> {
     async fn publish_and_cancel(&self, releases: &Releases) {
         // A publication takes several requests, so vary the point at which it is interrupted.
         let polls = self.below(12);
-        let version = self.next_version();
-        self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
+        let config = self.next_config();
+        self.count_if(cancel_after_polls(releases.publish(&config), polls).await.is_none(), "dropped");
     }
 
     async fn publish(&self, releases: &Releases) {
-        let version = self.next_version();
-        self.check_outcome(&self.call_scope(&[PATH]), version, "published", releases.publish(&version).await);
+        let config = self.next_config();
+        self.check_outcome(&self.call_scope(&[PATH]), config, "published", releases.publish(&config).await);
     }
 
-    /// Returns a version that was not published before.
-    fn next_version(&self) -> Version {
+    /// Returns a config that was not published before.
+    fn next_config(&self) -> TestConfig {
         let publication = self.shared.last_publication.get() + 1;
         self.shared.last_publication.set(publication);
-        Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(VALID_NUMBERS) as u64 } }
+        TestConfig {
+            publication,
+            number: if self.once_in(8) { INVALID_NUMBER } else { self.below(VALID_NUMBERS) as u64 },
+        }
     }
 
     /// Publishes only if `seen` is still current, and checks that a success did replace `seen`.
-    /// In the counters, "as expected" refers to this condition.
-    async fn publish_after(&self, releases: &Releases, seen: &ReleaseView<Version>) {
-        let version = self.next_version();
+    async fn publish_after(&self, releases: &Releases, seen: &ReleaseView<TestConfig>) {
+        let config = self.next_config();
         let scope = self.call_scope(&[PATH]);
-        let outcome = releases.publish_after(seen, &version).await;
-        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
+        let outcome = releases.publish_after(seen, &config).await;
+        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), CONDITIONAL_PUBLISH_NOT_APPLIED);
         if let Ok(Outcome::Applied(name)) = &outcome {
             let is_valid = self.oracle(|oracle| {
                 // The publication is the first write with this name. Later ones come from `switch`.
@@ -348,11 +358,11 @@ impl Worker<Publications> {
             });
             self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
         }
-        self.check_outcome(&scope, version, "published as expected", outcome);
+        self.check_outcome(&scope, config, CONDITIONAL_PUBLISH_APPLIED, outcome);
     }
 
     /// Makes a random existing release the current one.
-    async fn switch(&self, releases: &Releases, followed: &FollowedRelease<Version>) {
+    async fn switch(&self, releases: &Releases, followed: &FollowedRelease<TestConfig>) {
         let Some(names) = self.checked_call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else {
             return;
         };
@@ -367,7 +377,7 @@ impl Worker<Publications> {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
         };
-        // `None` means an error, which `check_result` has checked as `checked_call` does.
+        // On an error, `check_result` returns `None`. An unexpected error also fails the run.
         match self.check_result(&scope, outcome) {
             Some(Outcome::Applied(())) => self.count("switched"),
             Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
@@ -377,7 +387,7 @@ impl Worker<Publications> {
     }
 
     /// Deletes a setting of the current release, in half of the calls.
-    async fn maybe_delete_setting(&self, seen: &ReleaseView<Version>) {
+    async fn maybe_delete_setting(&self, seen: &ReleaseView<TestConfig>) {
         let Some(name) = seen.name() else { return };
         if !self.once_in(2) {
             return;
@@ -392,22 +402,22 @@ impl Worker<Publications> {
     fn check_outcome(
         &self,
         scope: &CallScope,
-        version: Version,
+        config: TestConfig,
         counter: &'static str,
         outcome: Result<Outcome<String>, Error>,
     ) {
         let was_current =
-            self.oracle(|oracle| pointer_writes(oracle).any(|(_, name)| version_of(oracle, &name) == Some(version)));
+            self.oracle(|oracle| pointer_writes(oracle).any(|(_, name)| config_of(oracle, &name) == Some(config)));
         match self.check_result(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);
-                self.count_if(setting_count(version.number) > SETTINGS_PER_BATCH as u64, "published in several steps");
-                self.require(was_current, || format!("{version:?} was published, but never became current"));
+                self.count_if(setting_count(config.number) > SETTINGS_PER_BATCH as u64, "published in several steps");
+                self.require(was_current, || format!("{config:?} was published, but never became current"));
             }
             Some(Outcome::NotApplied(_)) => {
-                self.require(!was_current, || format!("{version:?} was not published, but became current"));
+                self.require(!was_current, || format!("{config:?} was reported as not applied, but became current"));
                 // `check_not_reported_as_failed` uses this if the release becomes current later.
-                self.shared.not_applied.borrow_mut().insert(version.publication, self.oracle(Oracle::last));
+                self.shared.not_applied.borrow_mut().insert(config.publication, self.oracle(Oracle::last));
             }
             Some(Outcome::Unknown) => self.count("outcome unknown"),
             None => {}
@@ -422,9 +432,9 @@ fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
 }
 
-fn parse_version(data: &[u8]) -> Option<Version> {
+fn parse_config(data: &[u8]) -> Option<TestConfig> {
     let (publication, number) = std::str::from_utf8(data).ok()?.split_once(' ')?;
-    Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
+    Some(TestConfig { publication: publication.parse().ok()?, number: number.parse().ok()? })
 }
 
 /// Returns each transaction that set the pointer, with the name of the release.
@@ -433,23 +443,23 @@ fn pointer_writes(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
     sets.filter_map(|change| Some((change.zxid, current_release_at(oracle, change.zxid)?)))
 }
 
-/// Returns the version that a release contains, or has contained.
-fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
+/// Returns the config that a release contains, or has contained.
+fn config_of(oracle: &Oracle, name: &str) -> Option<TestConfig> {
     let setting = format!("{RELEASES}/{name}/{FIRST_SETTING}");
     // `states` lists a node's states between two zxids, with `None` where it was absent.
     let states = oracle.states(&setting, Zxid(0), oracle.last());
-    states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
+    states.into_iter().flatten().find_map(|state| parse_config(state.data.as_ref()?))
 }
 
 /// Returns whether a subscriber has caught up, as it must after the faults have ended.
 ///
 /// Its view must reflect the last write to the pointer, whose zxid is `set_by`. If an injected ACL
 /// kept it from reading that release, it must also have retried the read.
-fn is_newest(seen: &ReleaseView<Version>, oracle: &Oracle) -> bool {
+fn is_newest(seen: &ReleaseView<TestConfig>, oracle: &Oracle) -> bool {
     let last_pointer_write = oracle.node(CURRENT).map(|node| node.mzxid);
     seen.set_by() == last_pointer_write && !seen.is_stale() && !is_read_denied(seen)
 }
 
-fn is_read_denied(view: &ReleaseView<Version>) -> bool {
+fn is_read_denied(view: &ReleaseView<TestConfig>) -> bool {
     view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
 }

@@ -132,7 +132,7 @@ impl<S: Script> Application for ScriptRunner<S> {
 
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         match self.pending_calls.all().first() {
-            Some(call) => Err(call.violation("liveness", format!("still waits: {}", call.value))),
+            Some(call) => Err(call.violation("liveness", format!("has hung, and still waits: {}", call.value))),
             None => self.script.check_at_rest(oracle),
         }
     }
@@ -153,7 +153,9 @@ impl<S> ScriptRunner<S> {
         // The node is empty until the first holder writes it.
         let Some(token) = text.and_then(|text| text.parse().ok()) else { return Ok(()) };
         let last = self.tokens.insert(change.path.clone(), token).unwrap_or(0);
-        ensure(token >= last, "fencing", || format!("holder {token} writes {} after holder {last}", change.path))
+        ensure(token >= last, "fencing", || {
+            format!("the fencing token in {} decreased from {last} to {token}", change.path)
+        })
     }
 }
 

@@ -39,7 +39,7 @@ const DECLARED_NODE_SIZE: usize = 70_000;
 /// More large nodes than fit the budget of one reply, which is 17 MiB.
 const MANY_LARGE: usize = 20;
 
-/// How many steps a process takes. They are few, because each may transfer every node.
+/// How many activities a process runs. They are few, because each may transfer every node.
 const STEPS: usize = 4;
 
 /// How many nodes `create_with_large_acls` creates. Together, their ACLs exceed the budget of one
@@ -85,6 +85,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
         }
     }
     let large_nodes = if rng.once_in(10) { MANY_LARGE } else { rng.below(2) };
+    // Inserting all large nodes at one index makes them adjacent.
     let are_adjacent = rng.once_in(2);
     let common_index = are_adjacent.then(|| rng.below(sizes.len()));
     for _ in 0..large_nodes {
@@ -103,8 +104,8 @@ struct Nodes {
 
 impl Script for Nodes {
     const CHECK: &'static str = "reads";
-    // Tells the simulator never to commit a write after later requests of its session. The order
-    // checks include writes whose replies were lost, and would blame such a delay on the client.
+    // A stalled server can commit a write, whose reply was lost, after later requests of its
+    // session. Turn that fault off, because the order checks would mistake it for a client bug.
     const LATE_WRITES: LateWrites = LateWrites::Never;
 
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
@@ -115,8 +116,8 @@ impl Script for Nodes {
             }
         }
         let mut limits = Limits::default();
-        // 4 MiB is enough for one `LARGE` node, but not for a batch of five. Results must stay
-        // correct and in order even if a reply exceeds the client's limit.
+        // Half of the clients accept only replies of up to 4 MiB, which a batch of five `LARGE`
+        // nodes exceeds. Their results must still be correct and in order.
         let low_reply_limit = 4 << 20;
         limits.receive_frame_bytes = process.choose(&[low_reply_limit, limits.receive_frame_bytes]);
         builder.limits(limits)
@@ -169,7 +170,7 @@ impl Worker<Nodes> {
             let activity =
                 self.choose(&[Activity::Walk, Activity::Cache, Activity::ReadAndWrite, Activity::ReadAndWrite]);
             match activity {
-                // The nodes with large ACLs are created once, whatever was drawn.
+                // This process replaces its first activity with the test of large ACLs.
                 _ if step == 0 && has_many_identities(&self.process) => self.create_with_large_acls().await,
                 Activity::Walk => self.walk().await,
                 Activity::Cache => self.cache().await,
@@ -189,7 +190,7 @@ impl Worker<Nodes> {
             return;
         }
         let _creating = self.shared.creators.add(self, ());
-        let _hang_guard = self.detect_hang("to fill");
+        let _hang_guard = self.detect_hang("to create the missing nodes");
         let nodes = self.shared.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
         let is_missing = |path: &str| !self.committed_tree_has(path);
         let missing = [(ROOT.to_owned(), 0)].into_iter().chain(nodes).filter(|(path, _)| is_missing(path));
@@ -211,8 +212,7 @@ impl Worker<Nodes> {
         }
     }
 
-    /// Sets a node many times through a batcher, with writes that fail and futures that are dropped
-    /// in between.
+    /// Sets a node many times through a `WriteBatcher`. Some writes fail, and some are cancelled.
     async fn write_batched(&self, step: usize) {
         // Each process writes its own node, named after its process number.
         let node = format!("/batched-{}", self.process_number());
@@ -225,9 +225,10 @@ impl Worker<Nodes> {
             let path = if self.once_in(5) { "/missing" } else { &node };
             // `None` accepts any version.
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
-            // The first poll queues the write. It is ready at once only if it has failed. That ends
-            // this round: the writes queued so far are dropped, and go unchecked.
-            if now_or_never(write.as_mut()).is_some() {
+            // The first poll queues the write, and returns a result only on failure.
+            let has_failed_at_once = now_or_never(write.as_mut()).is_some();
+            if has_failed_at_once {
+                // Drops the writes queued so far, without checking them.
                 return;
             }
             if self.once_in(5) {
@@ -273,7 +274,9 @@ impl Worker<Nodes> {
                 // A lost or cancelled write may or may not have been applied.
                 Some(Err(_)) | None => zxids.len() <= 1,
             };
-            self.ensure(is_consistent, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
+            self.ensure(is_consistent, "batcher", || {
+                format!("the write of {data:?} returned {result:?}, but was committed at {zxids:?}")
+            });
             if let Some(zxid) = zxids.first().copied() {
                 let has_overtaken = last_zxid.is_some_and(|last| zxid < last);
                 last_zxid = Some(zxid);

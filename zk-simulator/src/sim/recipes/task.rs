@@ -51,7 +51,7 @@ pub(super) enum Attempt {
     /// Does not wait for the lock or the item to become available.
     Try,
     Timeout(Duration),
-    /// Drops the future after a number of polls, so at any of its awaits.
+    /// Drops the future after this many polls, to cancel it at an arbitrary await point.
     Cancel(usize),
     Wait,
 }
@@ -60,7 +60,7 @@ pub(super) enum Attempt {
 #[derive(Clone, Copy)]
 pub(super) enum ReleaseMode {
     Drop,
-    /// Begins the call that releases it, and drops the future at any of its awaits.
+    /// Starts the release call, and cancels it at an arbitrary await point.
     Cancel,
     Await,
 }
@@ -106,7 +106,7 @@ impl Task {
 
 /// # Time
 impl Task {
-    /// Returns whether the client has ended, so that it gets no other session.
+    /// Returns whether the client has ended for good, and will not start another session.
     pub(super) fn has_client_ended(&self) -> bool {
         // One poll gives `None` while the client connects, and `Some(Ok(_))` if it is connected.
         matches!(now_or_never(self.client.connected()), Some(Err(_)))
@@ -132,7 +132,7 @@ impl Task {
         self.sleep(self.millis(0, longest_ms)).await
     }
 
-    /// Waits for a future, for a random time at most.
+    /// Awaits `future` with a random timeout of up to `longest_ms`.
     pub(super) async fn timeout_up_to_ms<T>(
         &self,
         longest_ms: u64,
@@ -194,8 +194,7 @@ impl Task {
         counter: &'static str,
         call: impl Future<Output = Result<(), Error>>,
     ) -> bool {
-        // The counter's name also identifies the call in the report of a hang.
-        let _hang_guard = self.detect_hang(format!("to have {counter}"));
+        let _hang_guard = self.detect_hang(format!("for the call counted as {counter:?}"));
         self.count_if(self.checked_call(roots, call).await.is_some(), counter)
     }
 
@@ -205,12 +204,13 @@ impl Task {
         cancel_after_polls(future, self.below(max_polls)).await
     }
 
-    /// Draws after how many polls to drop a future.
+    /// Returns the number of polls after which to cancel a call, or else `NO_POLL_LIMIT`.
     pub(super) fn draw_poll_limit(&self, odds: CancelOdds) -> usize {
         if self.once_in(odds.once_in) { self.below(odds.max_polls) } else { NO_POLL_LIMIT }
     }
 
-    /// Releases `guard`. Returns true only if `call` was awaited and has succeeded.
+    /// Releases `guard` by dropping it or by passing it to `call`, depending on `mode`. Returns
+    /// true only if the mode is `Await` and `call` has succeeded.
     pub(super) async fn release<G>(
         &self,
         roots: &[&str],
@@ -241,7 +241,7 @@ impl Task {
         }
     }
 
-    /// Deletes a node as an operator might, and counts a success.
+    /// Deletes a node directly, bypassing the recipe that owns it. Increments `counter` on success.
     pub(super) async fn delete_as_operator(&self, path: &str, counter: &'static str) {
         self.count_if(self.client.delete(path).await.is_ok(), counter);
     }
@@ -297,7 +297,9 @@ impl Task {
         self.note(|| format!("has a call that fails: {error}"));
         let is_expected =
             matches!(error, Error::Ended { .. }) || self.has_client_ended() || self.is_quota_or_acl_error(scope, error);
-        self.require(is_expected, || format!("a call on {:?} from {:?} fails: {error}", scope.roots, scope.since));
+        self.require(is_expected, || {
+            format!("a call on {:?}, started at {:?}, failed unexpectedly: {error}", scope.roots, scope.since)
+        });
     }
 
     /// Returns the output of a call. Passes an error to `check_error`, and returns `None` for it.
@@ -313,7 +315,8 @@ impl Task {
         has_happened
     }
 
-    /// Counts whether a write in the transaction of a lock was applied.
+    /// Counts the result of a *guarded write*: a transaction that fails if the holder's lock node
+    /// is gone. An unknown outcome is not counted.
     pub(super) fn count_guarded_write<T>(&self, written: Result<T, Error>) {
         match written {
             Ok(_) => self.count("guarded write"),
@@ -328,7 +331,7 @@ impl Task {
             Loss::Presumed => self.count("lost: Presumed"),
             Loss::SessionOver => self.count("lost: SessionOver"),
             Loss::Removed => self.count("lost: Removed"),
-            other => self.report_violation(format!("an unknown loss: {other:?}")),
+            other => self.report_violation(format!("unknown `Loss` variant: {other:?}")),
         }
     }
 }

@@ -31,7 +31,7 @@ const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 const MAX_SKEW: Duration = Duration::from_secs(2);
 
 /// The time of day when runs begin: an hour past midnight, so that no clock shows the day before.
-const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
+const RUN_START: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
 
 /// The start of the day on which all runs take place, as time since the Unix epoch.
 /// It is 9 September 2001, but any day would do.
@@ -71,7 +71,7 @@ impl TrueTime {
     }
 
     fn get(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + BEGIN + Duration::from_nanos(self.0.load(Ordering::Relaxed))
+        SystemTime::UNIX_EPOCH + RUN_START + Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
 }
 
@@ -79,7 +79,8 @@ impl TrueTime {
 #[derive(Clone)]
 struct SkewedClock {
     time: TrueTime,
-    /// From zero to `2 * MAX_SKEW`. An exact clock has `MAX_SKEW`.
+    /// The skew plus `MAX_SKEW`, because a `Duration` cannot be negative. Zero is the slowest
+    /// allowed clock, `MAX_SKEW` an exact one, and `2 * MAX_SKEW` the fastest.
     ahead_of_slowest: Duration,
 }
 
@@ -136,13 +137,13 @@ impl Script for Holders {
             false => "taken over before that, by a clock that is ahead",
         });
         ensure(end <= now + MAX_SKEW, Self::CHECK, || {
-            format!("{new_holder} takes {path} at {now:?} from {old_holder}, before {end:?}")
+            format!("{new_holder} takes {path} at {now:?} from {old_holder}, whose lease lasts until {end:?}")
         })
     }
 
     /// Checks that no lock node is left behind once all calls have returned.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let why_none_is_expected = "no client obtains the lease";
+        let why_none_is_expected = "all calls on the lease have returned";
         check_none_left(LEASES.into_iter().flat_map(|lease| lock_nodes(oracle, lease)), why_none_is_expected)
     }
 
@@ -182,8 +183,8 @@ impl Worker<Holders> {
         }
     }
 
-    /// Uses one lease through the three phases of a run. While faults are injected, it makes random
-    /// calls. After that, it must obtain the lease once. In the last phase, it ends.
+    /// Makes random calls on one lease while faults are injected. Afterwards, checks that this
+    /// client can still obtain the lease.
     async fn use_lease(self, path: &'static str, clock: SkewedClock) {
         // The holder's name has the process number.
         let name = format!("P{}", self.process_number());
@@ -206,10 +207,8 @@ impl Worker<Holders> {
         match self.below(6) {
             0 => {
                 self.forget_assumed_lease(path);
-                // `checked_call` returns `None` after an error. The error also fails the run, with
-                // two exceptions: the client has ended, or an injected quota or ACL has made a
-                // server refuse a request. `&[path]` limits the second exception to the nodes of
-                // this lease.
+                // `checked_call` returns `None` after an error. It also fails the run, unless the
+                // client has ended, or an injected quota or ACL at or below `path` is the cause.
                 let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
@@ -226,7 +225,7 @@ impl Worker<Holders> {
 
     /// Obtains the lease and gives it up. This must succeed once the current lease has expired.
     async fn obtain_after_faults(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
-        let _hang_guard = self.detect_hang(format!("to obtain {path} in the end"));
+        let _hang_guard = self.detect_hang(format!("to obtain {path} after the faults"));
         while !self.has_client_ended() {
             if self.obtain(lease, path, clock).await {
                 self.count("obtained at rest");
@@ -263,7 +262,7 @@ impl Worker<Holders> {
                 return true;
             }
             Some(Leased::Held { .. }) => self.count("held by another client"),
-            Some(other) => self.report_violation(format!("{path}: {other:?}")),
+            Some(other) => self.report_violation(format!("{path}: unknown `Leased` variant {other:?}")),
             None => {}
         }
         false
@@ -284,7 +283,7 @@ impl Worker<Holders> {
                 continue;
             }
             self.require(*until <= now + MAX_SKEW, || {
-                format!("{path} is had at {now:?}, and by P{holder} until {until:?}")
+                format!("obtained {path} at {now:?}, although P{holder} holds it until {until:?}")
             });
             // Skew makes this unavoidable: the old holder's clock can be slower than ours.
             self.count_if(*until > clock.get(), "obtained while another holder still believes to hold it");

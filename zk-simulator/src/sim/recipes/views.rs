@@ -23,9 +23,9 @@ where
     pub(super) current: Current,
     /// The recipe's method that waits for the next view.
     pub(super) changed: Changed,
-    /// Gets the old view and the new one.
+    /// Checks the change from the old view (first argument) to the new one.
     pub(super) check_change: CheckChange,
-    /// Must eventually hold once the faults have ended.
+    /// Returns whether a view is up to date. It must eventually be, once the faults have ended.
     pub(super) is_newest: IsNewest,
 }
 
@@ -85,7 +85,7 @@ impl Task {
         let _hang_guard = self.detect_hang("to see the newest view");
         let mut view = current();
         while !self.oracle(|oracle| is_newest(&view, oracle)) {
-            // `None` means an error, which `check_result` has passed to `check_error`.
+            // On an error, `check_result` returns `None`. An unexpected error also fails the run.
             let Some(newer) = self.check_result(scope, changed(&view).await) else { return };
             view = newer;
         }

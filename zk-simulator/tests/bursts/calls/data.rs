@@ -10,7 +10,7 @@
 //! * `NodePerCall`: the traffic is linear, but each call holds an ephemeral node.
 //!
 //! A burst's closure gets the result of the `recipe` before it, and a string that is unique per
-//! call. The labels of both name the row, such as `data::update` or `AtomicNumber::add`.
+//! call. A row is named `<recipe label>::<burst label>`, such as `AtomicNumber::add`.
 //!
 //! A `target` holds the client under test and a path. The function `create_node_with_child` creates
 //! the node at that path with one child, and passes the `target` on.
@@ -68,7 +68,7 @@ fn numbers(table: &mut Table) {
         .burst("get", &[Shared(Linear)], async |number, _| number.get().await)
         // The client merges concurrent additions into one write, so they do not conflict.
         .burst("add", &[Shared(Linear)], async |number, _| number.add(1).await)
-        // These two are not merged, and each call retries until its own write wins.
+        // `set` and `update` are not merged, and each call retries until its own write wins.
         .burst("set", &[Shared(Superlinear), Separate(Linear)], async |number, _| number.set(1).await)
         .burst("update", &[Shared(Superlinear)], async |number, _| number.update(|old| Some(old + 1)).await)
         .burst("compare_and_set", &[Shared(Linear)], async |number, _| number.compare_and_set(0, 1).await);
@@ -89,7 +89,8 @@ fn values(table: &mut Table) {
     table
         .recipe("SharedValue", async |target| {
             let value = SharedValue::new(&target.client, &target.path, Utf8)?;
-            Ok((value.ready().await?, value))
+            let view = value.ready().await?;
+            Ok((view, value))
         })
         // Even the unconditional `set` reads the node first, and writes with a version check.
         .burst("set", &[Shared(Superlinear)], async |(_, value), text| value.set(&text).await)
@@ -104,7 +105,8 @@ fn values(table: &mut Table) {
     table
         .recipe("SharedMap", async |target| {
             let map = SharedMap::new(&target.client, &target.path, Utf8)?;
-            Ok((map.ready().await?, map))
+            let view = map.ready().await?;
+            Ok((view, map))
         })
         .burst("set(one key)", &[Shared(Superlinear)], async |(_, map), text| map.set("key", &text).await)
         // In the map's other rows, each call has its own key, so there are no conflicts.
@@ -129,8 +131,8 @@ fn settings(value: &str) -> Settings {
     Settings::from([("key".to_owned(), value.to_owned().into())])
 }
 
-/// All writers compete for the pointer to the current release. `publish` and `switch_to` retry
-/// after a conflict. The `_after` variants give up once another call has set the pointer.
+/// All writers compete for the node that names the current release. `publish` and `switch_to` retry
+/// after a conflict. The `_after` variants give up once another call has written that node.
 fn releases(table: &mut Table) {
     table
         .recipe("ConfigReleases", async |target| {

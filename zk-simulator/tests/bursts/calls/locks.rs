@@ -12,8 +12,8 @@
 //! * On separate paths, nothing contends, and the calls are `NodePerCall`: the traffic is linear,
 //!   but the session holds an ephemeral node for each call. That limits the size of a burst,
 //!   because the transaction that ends the session must have room for all their paths.
-//! * Tries such as `try_acquire` are `Linear` even at a shared path, because the client lets only
-//!   as many of its tries create a node as can succeed together.
+//! * Calls such as `try_acquire` are `Linear` even at a shared path. The client lets only as many
+//!   of them create a node as could succeed together: one, for an exclusive lock.
 
 use zk_proto::recipes::locks::*;
 
@@ -73,7 +73,7 @@ fn locks(table: &mut Table) {
         .recipe("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
         .burst("read", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| lock.read().await)
         .burst("read_timeout", &[Shared(Superlinear)], async |lock, _| lock.read_timeout(HOUR).await)
-        // Unlike other tries, all of these can succeed together, so each joins the queue.
+        // Readers share the lock, so every `try_read` can succeed, and each creates a node.
         .burst("try_read", &[Shared(Superlinear)], async |lock, _| lock.try_read().await)
         .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
         .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
@@ -100,15 +100,19 @@ fn semaphore(
 ) {
     table
         .recipe(name, open)
-        .burst("acquire+release", &[Shared(Superlinear)], async |pool, _| {
-            Fallible::Ok(pool.acquire().await?.release().await?)
+        .burst("acquire+release", &[Shared(Superlinear)], async |semaphore, _| {
+            Fallible::Ok(semaphore.acquire().await?.release().await?)
         })
-        .burst("acquire_timeout", &[Shared(Superlinear)], async |pool, _| pool.acquire_timeout(HOUR).await)
-        .burst("acquire_many", &[Shared(Superlinear)], async |pool, _| pool.acquire_many(2).await)
-        .burst("acquire_many_timeout", &[Shared(Superlinear)], async |pool, _| pool.acquire_many_timeout(2, HOUR).await)
-        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |pool, _| pool.try_acquire().await)
-        .burst("try_acquire_many", &[Shared(Linear)], async |pool, _| pool.try_acquire_many(2).await)
-        .burst("leases", &[Shared(Linear)], async |pool, _| pool.leases().await);
+        .burst("acquire_timeout", &[Shared(Superlinear)], async |semaphore, _| semaphore.acquire_timeout(HOUR).await)
+        .burst("acquire_many", &[Shared(Superlinear)], async |semaphore, _| semaphore.acquire_many(2).await)
+        .burst("acquire_many_timeout", &[Shared(Superlinear)], async |semaphore, _| {
+            semaphore.acquire_many_timeout(2, HOUR).await
+        })
+        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |semaphore, _| {
+            semaphore.try_acquire().await
+        })
+        .burst("try_acquire_many", &[Shared(Linear)], async |semaphore, _| semaphore.try_acquire_many(2).await)
+        .burst("leases", &[Shared(Linear)], async |semaphore, _| semaphore.leases().await);
 }
 
 /// A time lease is a record that a `Lock` protects. Every call waits for that lock, even

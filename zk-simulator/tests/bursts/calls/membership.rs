@@ -6,6 +6,8 @@
 //!
 //! A burst states how the cost must grow with the number of calls, if they use one `Shared` path or
 //! `Separate` ones. `NodePerCall` means linear traffic, and an ephemeral node for each call.
+//!
+//! `create_node_with_child` opens no recipe: it prepares the path, and returns the `target` itself.
 
 use zk_proto::recipes::{
     discovery::{Discovery, ServiceInstance, Strategy},
@@ -86,7 +88,8 @@ fn registrations(table: &mut Table) {
     // Each member needs the list of all members, so a shared path has superlinear traffic.
     table
         .recipe("Partitioner", async |target| {
-            Ok(Partitioner::new(&target.client, &target.path, (0..target.calls).map(|number| number.to_string()))?)
+            let one_partition_per_call = (0..target.calls).map(|number| number.to_string());
+            Ok(Partitioner::new(&target.client, &target.path, one_partition_per_call)?)
         })
         .burst("join+next+release+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |partitioner, id| {
             let share = partitioner.join(&id)?;

@@ -1,8 +1,8 @@
 //! The burst table's rows for queues.
 //!
-//! Each `burst` starts one call many times at once. It runs at two sizes, and states how the cost
-//! must grow between them, if the calls use one `Shared` path or `Separate` ones. Its closure gets
-//! the result of the `recipe` before it, and a string that is unique per call.
+//! Each `burst` starts one call many times at once. It states how the traffic must grow from a
+//! small burst to a large one, if the calls use one `Shared` path or `Separate` ones. Its closure
+//! gets the result of the `recipe` before it, and a string that is unique per call.
 //!
 //! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
 //! `target.calls` is the number of calls that the queue will get.
@@ -10,10 +10,11 @@
 //!
 //! A name such as `Queue(exact)` says how the queue is set up:
 //!
-//! * `exact`: a call finds out its result after a lost reply. A take writes a *receipt* node for
-//!   that.
+//! * `exact`: after a lost reply, a call finds out whether it was applied. To make that possible, a
+//!   take also creates a *receipt* node.
+//! * `limit`: the queue has a maximum length.
 //! * `in_turn`: consumers take turns through a lock.
-//! * `kept`: not an option. The queue is so long that the consumer keeps its child list.
+//! * `kept`: the queue is filled with so many items that the consumer caches its child list.
 
 use zk_proto::recipes::queue::*;
 
@@ -25,7 +26,7 @@ const ITEM: &[u8] = b"item";
 /// reuses its child list, instead of listing the children for each take.
 const BACKLOG: usize = 110;
 
-/// The items in a queue that is only read.
+/// The length of the queue in [`reads`].
 const FEW: usize = 5;
 
 pub(super) fn add(table: &mut Table) {
@@ -126,8 +127,8 @@ fn takes(table: &mut Table) {
     table
         .recipe("Queue(exact,kept)", async |target| {
             let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
-            // Make the parent of the receipts persistent. As a container, the server might delete
-            // it at only one of the two sizes, which would distort the comparison.
+            // Create the receipts' parent as a persistent node. The server might delete a container
+            // node during only one of the two bursts, which would distort their comparison.
             target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
             // Warm up: a consumer keeps the child list from its second take on.
             _ = queue.take().await?;

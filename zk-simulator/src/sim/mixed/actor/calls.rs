@@ -1,4 +1,4 @@
-//! Makes calls in all the ways in which an application may, and checks their outcomes.
+//! Awaits, detaches or cancels calls at random, as applications do, and checks their outcomes.
 //!
 //! The argument `what` describes a call in traces and messages.
 //!
@@ -35,7 +35,7 @@ pub(super) enum Style {
     Send,
     /// Sends it, and detaches the response.
     Detach,
-    /// Sends it, and drops the response future at once.
+    /// Queues it with `send`, and drops the response future before the request is transmitted.
     Drop,
     /// Awaits it for some time, then drops it.
     Abandon(Duration),
@@ -66,7 +66,7 @@ impl CallMode {
 #[derive(Debug)]
 pub(super) enum CallOutcome<T> {
     Returned(Result<T, Error>),
-    /// It was dropped before the driver could send it.
+    /// It was dropped before the driver could transmit it.
     Cancelled,
     /// The application did not wait for the response.
     Ignored,
@@ -107,7 +107,7 @@ pub(super) struct KnownBeforeCall {
 }
 
 impl KnownBeforeCall {
-    /// Rules out no state as too old.
+    /// No prior knowledge, so a reply may show a committed state of any age.
     pub(super) const NOTHING: Self = Self { session: None, zxid: Zxid(0) };
 }
 
@@ -173,13 +173,13 @@ impl Actor {
         }
     }
 
-    /// Makes a call, and checks that it keeps its time limit.
+    /// Makes a call, and checks that it returns within its timeout.
     pub(super) async fn call<R: Request, T>(&self, what: &str, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
         let begun = self.process.now();
         let outcome = self.track_pending(what, make_call(&self.client, call, mode)).await;
         // A process that the simulator has paused cannot meet its deadlines.
         if !self.process.has_paused_since(begun) {
-            self.process.expect(check_time(what, mode.timeout, self.process.now().saturating_since(begun)));
+            self.process.expect(check_timeout(what, mode.timeout, self.process.now().saturating_since(begun)));
         }
         if let CallOutcome::Returned(Err(error)) = &outcome {
             self.count_error(error);
@@ -221,7 +221,7 @@ impl Actor {
         self.shared.borrow_mut().ledger.begin_write(self.process.number(), payload, what);
     }
 
-    /// Checks the outcome of a write against the committed history.
+    /// Records the outcome of a write in the ledger, which checks it against the committed history.
     pub(super) fn record_outcome(&self, payload: &Bytes, outcome: WriteOutcome) {
         let checked =
             self.process.oracle(|oracle| self.shared.borrow_mut().ledger.record_outcome(payload, outcome, oracle));
@@ -244,7 +244,9 @@ impl Actor {
             // Every state that the node has had from zxid `from` until now.
             let states = oracle.states(&path, from, oracle.last());
             let was_committed = states.iter().any(|state| observed.agrees_with(*state));
-            ensure(was_committed, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
+            ensure(was_committed, "reads", || {
+                format!("a reply shows {path} as {stat:?}, which matches none of its states since {from}: {states:?}")
+            })
         });
         self.process.expect(checked);
         if let Some(stat) = stat {
@@ -270,7 +272,7 @@ impl Actor {
 }
 
 /// Checks that a call with a timeout ended in time. Allows 10 % for a slow clock, plus 10 ms.
-fn check_time(what: &str, limit: Option<Duration>, took: Duration) -> Result<(), Violation> {
+fn check_timeout(what: &str, limit: Option<Duration>, took: Duration) -> Result<(), Violation> {
     let is_late = limit.is_some_and(|limit| took > limit * 11 / 10 + Duration::from_millis(10));
     ensure(!is_late, "time limits", || format!("{what} took {took:?}, its limit is {limit:?}"))
 }
@@ -283,8 +285,8 @@ mod tests {
     fn a_call_may_exceed_its_timeout_by_a_tenth() {
         let limit = Some(Duration::from_secs(1));
         for (took_ms, is_valid) in [(1, true), (1_100, true), (1_200, false)] {
-            assert_eq!(check_time("get", limit, Duration::from_millis(took_ms)).is_ok(), is_valid, "{took_ms}");
-            assert_eq!(check_time("get", None, Duration::from_millis(took_ms)), Ok(()));
+            assert_eq!(check_timeout("get", limit, Duration::from_millis(took_ms)).is_ok(), is_valid, "{took_ms}");
+            assert_eq!(check_timeout("get", None, Duration::from_millis(took_ms)), Ok(()));
         }
     }
 }

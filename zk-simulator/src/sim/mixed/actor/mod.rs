@@ -59,8 +59,8 @@ impl Actor {
     /// Makes a random call. Breaks when the task ends.
     async fn step(&self) -> ControlFlow<()> {
         let path = self.random_path();
-        // The width of each range is the call's probability in percent. `track_pending` makes the
-        // run report a call that hangs. Single requests get that tracking in `calls`.
+        // The width of each range is the call's probability in percent. `track_pending` reports a
+        // hang. Single requests go through `Actor::call`, which uses `track_pending` itself.
         match self.process.below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,
@@ -83,7 +83,7 @@ impl Actor {
         ControlFlow::Continue(())
     }
 
-    /// Ends the client or this task in some way, or waits for a connection.
+    /// Closes, detaches or drops the client, which ends this task, or just waits for a connection.
     async fn leave_or_await_connection(&self) -> ControlFlow<()> {
         match self.process.below(8) {
             0 => {
@@ -101,8 +101,8 @@ impl Actor {
             }
             2 => {
                 self.process.count("leave by dropping");
-                // Ends this task and the one that polls the watches, which drops their handles. The
-                // client must close by itself once its last handle is dropped.
+                // The client must close by itself once its last handle is dropped. This task holds
+                // a handle, and so does the task that polls `watch_set`, so end both.
                 self.watch_set.borrow_mut().stop_polling();
                 ControlFlow::Break(())
             }

@@ -59,7 +59,7 @@ impl Actor {
             1 => _ = self.call("count all", client.get_all_children_number(path), mode).await,
             2 => _ = self.call("who am I", client.who_am_i(), mode).await,
             3 => _ = self.call("get config", client.get_config(), mode).await,
-            // The server id is arbitrary.
+            // Asks to remove server 9 from the ensemble. The id is arbitrary.
             4 => _ = self.call("reconfig", client.reconfig().leaving("9"), mode).await,
             5 => {
                 let check = CheckWatches { path, watcher_type: WatcherType::Any };
@@ -102,7 +102,7 @@ impl Actor {
         let other_session = self.client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
         let payload = self.unique_payload();
         let call = self.client.set_data(path, payload.clone()).in_session(other_session);
-        // A pinned call would replace `other_session` with the current session.
+        // Turn off the mode's own pinning, which would override `in_session(other_session)`.
         let mode = CallMode { is_pinned_to_session: false, ..mode };
         _ = self.checked_write(format!("set {path} in another session"), &payload, call, mode).await;
     }
@@ -132,7 +132,9 @@ impl Actor {
                     .flatten()
                     .any(|state| state.owner == session)
             });
-            self.process.ensure(was_own, "reads", || format!("{path} is shown as a node of {session}"));
+            self.process.ensure(was_own, "reads", || {
+                format!("`get_ephemerals` lists {path}, which session {session} never owned")
+            });
         }
     }
 }

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `known_before_call` | returns the client's current session and last seen zxid |
 //! | `call_in_random_mode` | returns `None` if the call failed, was cancelled or was ignored |
-//! | `check_against_history` | checks that the node had this state, at that zxid or later |
+//! | `check_against_history` | checks that a reply shows the state at that zxid or later |
 //! | `process.fail` | fails the run, with the name of a check and a message |
 //!
 //! If the session has changed during the call, `check_against_history` accepts older states too.
@@ -62,7 +62,8 @@ impl Actor {
         {
             self.check_against_history(path, Observed::Stat(&stat), &before);
             if usize::try_from(stat.num_children) != Ok(children.len()) {
-                self.process.fail("reads", format!("{path} is shown with {} children and {stat:?}", children.len()));
+                self.process
+                    .fail("reads", format!("{path} lists {} children, which contradicts {stat:?}", children.len()));
             }
         }
     }
@@ -77,7 +78,7 @@ impl Actor {
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
         let Some(results) = self.call_in_random_mode(&format!("multi read {path}"), call).await else { return };
         let [first, _, ReadResult::Error(_)] = &results[..] else {
-            self.process.fail("reads", format!("a multi read gives {results:?}"));
+            self.process.fail("reads", format!("expected three results, the last an error, but got {results:?}"));
             return;
         };
         match first {
@@ -89,7 +90,7 @@ impl Actor {
             ReadResult::Error(code) if self.process.is_injected_refusal(&scope, &Error::Server(*code)) => {}
             // Any other error must mean that the node is missing.
             ReadResult::Error(_) => self.check_against_history(path, Observed::Missing, &before),
-            ReadResult::Children(_) => self.process.fail("reads", "children for data"),
+            ReadResult::Children(_) => self.process.fail("reads", "a multi read returned a child list for `get_data`"),
             // `ReadResult` is non-exhaustive.
             _ => {}
         }
@@ -119,7 +120,7 @@ impl Actor {
         }
     }
 
-    fn make_room(&self) {
+    fn make_room_for_watch(&self) {
         while self.watch_set.borrow().len() >= MAX_WATCHES {
             self.unwatch();
         }
@@ -132,7 +133,7 @@ impl Actor {
     }
 
     pub(super) async fn watch(&self, path: &str) {
-        self.make_room();
+        self.make_room_for_watch();
         let kind = self.process.below(3);
         let before = self.known_before_call();
         match kind {
@@ -153,8 +154,7 @@ impl Actor {
     async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
         let call = self.client.exists(path).watch();
         if let Some((stat, watcher)) = self.call_in_random_mode(&format!("watch {path}"), call).await {
-            // A missing node has no zxid of its own, so the last zxid that the client has seen
-            // dates its absence.
+            // A missing node has no `mzxid`, so record its absence at the client's last seen zxid.
             let known = match &stat {
                 Some(stat) => KnownState::Data(stat.mzxid),
                 None => KnownState::Missing(self.client.last_zxid()),
@@ -172,16 +172,16 @@ impl Actor {
         }
     }
 
-    /// Hands a watcher to the `WatchSet`, which checks its events against the `known` state.
+    /// Hands a watcher to the `WatchSet`, which checks its events against `known`.
     ///
-    /// `known` identifies by zxids what the read has shown. For a persistent watch, it is
-    /// `Everything`, with a `Stream` that checks the whole sequence of events.
+    /// For a one-shot watch, `known` has the zxids of the state that the read returned. For a
+    /// persistent watch, it has a `Stream`, which checks the whole sequence of events.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }
 
     pub(super) async fn watch_persistently(&self, path: &str) {
-        self.make_room();
+        self.make_room_for_watch();
         let is_recursive = self.process.once_in(2);
         let watch_mode = if is_recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         let before = self.known_before_call();

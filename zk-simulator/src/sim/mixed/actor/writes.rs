@@ -12,7 +12,7 @@
 //! | `draw_call_mode` | chooses, among other things, whether to await, cancel or detach a call |
 //! | `record_write` | enters a value in the ledger |
 //! | `record_outcome` | checks that the value was committed as often as the result says |
-//! | `checked_write` | makes a call between those two; returns `Some` only for an awaited success |
+//! | `checked_write` | records a write, makes it and checks it; `Some` means an awaited success |
 //! | `process.fail` | fails the run, with the name of a check and a message |
 
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Actor {
         };
         let call_mode = self.draw_call_mode();
         if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, call_mode).await {
-            // The reply must match a committed state. `NOTHING` rules out no state as too old.
+            // The reply must match a committed state. With `NOTHING`, that state may be of any age.
             self.check_against_history(&created, Observed::Data(&payload, &stat), &KnownBeforeCall::NOTHING);
         }
     }
@@ -118,7 +118,7 @@ impl Actor {
             let has_version_zero =
                 results.iter().any(|result| matches!(result, OpResult::DataSet(stat) if stat.version == 0));
             if has_version_zero || results.is_empty() {
-                self.process.fail("reads", format!("multi {kind} on {path} is answered by {results:?}"));
+                self.process.fail("reads", format!("multi {kind} on {path} returned impossible results: {results:?}"));
             }
         }
     }
@@ -164,7 +164,7 @@ impl Actor {
                 Ok(stat) => {
                     let was_overtaken = later_success.is_some_and(|(_, later_zxid)| later_zxid <= stat.mzxid);
                     self.process.ensure(!was_overtaken, "order", || {
-                        format!("request {later_success:?} of a pipeline was carried out before request {index}")
+                        format!("request {later_success:?} of a pipeline was applied before request {index}")
                     });
                     later_success = Some((index, stat.mzxid));
                     self.process.count("pipeline");

@@ -169,7 +169,7 @@ impl Script for GroupScript {
         for ((path, _), expected) in GROUPS.into_iter().zip(expected) {
             let nodes = oracle.children(path).count();
             ensure(expected == nodes, Self::CHECK, || {
-                format!("{path} has {nodes} members, and {expected} want to be one")
+                format!("expected {expected} member nodes in {path}, found {nodes}")
             })?;
         }
         self.observers.of_live_clients().iter().try_for_each(|observer| check_observer(observer, oracle))
@@ -182,8 +182,9 @@ fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, V
     let state = member.membership.state();
     let payload = member.payload.borrow();
     let session = member.task.client.session().unwrap_or_default();
+    let (_, layout) = GROUPS[member.group_index];
     // Kazoo's `Party` stores the id in the node's data, and has no payload.
-    let data = if GROUPS[member.group_index].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
+    let data = if layout == GroupLayout::KazooParty { id } else { payload.as_str() };
     let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());
     match &state {
         // `is_current` is the membership's claim that its latest data is written.
@@ -192,7 +193,10 @@ fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, V
         }
         // A node of the session `owner` occupies the path.
         KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
-        _ => Err(member.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
+        _ => Err(member.violation(
+            "group",
+            format!("(session {session}) should own a node for {id} with data {data:?}, but is {state:?}"),
+        )),
     }
 }
 
@@ -202,17 +206,18 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
     let is_valid = |(name, member): (&String, &Member)| {
         oracle.node(&format!("{path}/{name}")).is_some_and(|node| matches_node(member, name, node, layout))
     };
-    let violation =
-        |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.unique_number)));
+    let violation = |what: &str| {
+        Err(observer.violation("group", format!("(observer {} of {path}): {what}", observer.unique_number)))
+    };
     let view = observer.members.snapshot();
     if view.is_stale() || !observer.is_synced.get() {
-        return violation("it is not up to date at rest");
+        return violation("the member list is still stale at rest");
     }
     let seen: BTreeMap<_, _> = view.iter().map(|member| (member.name.to_string(), member.clone())).collect();
     let nodes: Vec<&str> = oracle.children(path).collect();
-    for (source, members) in [("the view", &seen), ("the result of the events", &*observer.reported.borrow())] {
+    for (source, members) in [("the view", &seen), ("the list built from events", &*observer.reported.borrow())] {
         if members.len() != nodes.len() || !members.iter().all(is_valid) {
-            return violation(&format!("{source} is {members:?}, and there are {nodes:?}"));
+            return violation(&format!("{source} is {members:?}, but the committed nodes are {nodes:?}"));
         }
     }
     Ok(())
@@ -246,7 +251,7 @@ impl Worker<GroupScript> {
             while let Some(event) = events.next().await {
                 let is_in_order = observer.apply(&event);
                 self.count(event_counter(&event));
-                self.require(is_in_order, || format!("out of turn: {event:?}"));
+                self.require(is_in_order, || format!("{event:?} contradicts the earlier events"));
             }
         };
         // Listen until the run reaches its shutdown (`Leaving`), or the events end.
@@ -296,13 +301,14 @@ impl Worker<GroupScript> {
             .all()
             .iter()
             .any(|own| own.task.process_number() == self.process_number() && own.membership.id() == id);
-        // Only in Curator's layout is the id the node's whole name.
-        let needs_unique_ids = GROUPS[group_index].1 == GroupLayout::Curator;
+        let (_, layout) = GROUPS[group_index];
+        // Only Curator's layout uses the bare id as the node name, so only there do ids collide.
+        let needs_unique_ids = layout == GroupLayout::Curator;
         let payload = format!("first of {unique_number}");
         let membership = match group.join(&id, &payload) {
             Ok(membership) => membership,
-            // Do not require `has_joined_with_id` here. A member that is still leaving keeps its id
-            // in the `Group`, but is no longer in `active_members`.
+            // This error is valid even if `has_joined_with_id` is false: a member that is still
+            // leaving keeps its id in the `Group`, but is no longer in `active_members`.
             Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
                 self.count("refused to join twice");
                 return None;
@@ -322,13 +328,13 @@ impl Worker<GroupScript> {
             self.count_if(is_shown, "shown at once");
             // A client that has ended knows of no members.
             self.require(is_shown || self.has_client_ended(), || {
-                format!("{id} is not shown: {:?}", membership.state())
+                format!("{id} has joined, but is missing from its own process's view: {:?}", membership.state())
             });
         }
         Some(active_members.add(self, ActiveMember { unique_number, group_index, membership, payload: payload.into() }))
     }
 
-    /// Randomly sets the payload, or deletes the node of another process's member.
+    /// Randomly sets the payload, or acts as an *operator*: deletes another process's member node.
     async fn act_as_member(&self, ActiveMember { unique_number, membership, payload, .. }: &ActiveMember) {
         for round in 0..self.between(0, 8) {
             if self.have_faults_ended() {
@@ -343,7 +349,7 @@ impl Worker<GroupScript> {
                 2 => {
                     let deletable_path = |other: &ActiveMember| {
                         let state = other.membership.state();
-                        // Spare `COMMON_ID`: the ledger records an operator's deletions by path,
+                        // Skip `COMMON_ID`: the ledger records an operator's deletions by path,
                         // and in Curator's layout several members share that path.
                         if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };

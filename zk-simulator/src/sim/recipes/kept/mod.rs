@@ -83,7 +83,7 @@ impl DeletionLedger {
             self.late_duplicates.extend(duplicate.map(str::to_owned));
             return Ok(());
         }
-        ensure(copies.len() <= 1, "registration", || format!("there are two of one: {copies:?}"))
+        ensure(copies.len() <= 1, "registration", || format!("a sequential node has duplicates: {copies:?}"))
     }
 
     /// Allows a deletion if the same transaction recreates the node, if the owner's session ends,
@@ -103,7 +103,10 @@ impl DeletionLedger {
         if has_session_ended || self.may_delete(deleter, node, change, oracle) {
             return Ok(());
         }
-        let what = format!("{deleter} deletes {} of {} in {}, for no reason", change.path, node.owner, change.zxid);
+        let what = format!(
+            "session {deleter} unexpectedly deleted {} (owner {}) at zxid {}",
+            change.path, node.owner, change.zxid
+        );
         Err(Violation::new("registration", what))
     }
 
@@ -112,7 +115,8 @@ impl DeletionLedger {
     fn may_delete(&self, deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
         let path: &str = &change.path;
         let key = NodeKey::Path(path.to_owned());
-        // The keeper of a persistent node deletes it in its current session, whichever that is.
+        // Any session may delete a released persistent node, because the client that released it
+        // may have a new session by now.
         let is_persistent = node.owner == SessionId(0);
         if is_persistent && self.released.iter().any(|(released, _)| *released == key) {
             return true;
@@ -137,8 +141,11 @@ impl DeletionLedger {
     }
 }
 
-/// Detects a race that is allowed: the deleter checks its own node, another session replaces that
-/// with `node`, and then the delete arrives. It succeeds if both nodes have the same version.
+/// Returns whether this allowed race can explain why `deleter` deleted another session's `node`:
+///
+/// 1. `deleter` checks that it owns the node at this path, and sends a delete.
+/// 2. Another session replaces that node with `node`.
+/// 3. The delete arrives, and succeeds because both nodes have the same version.
 fn raced_with_replacement(deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
     let earlier_states = oracle.states(&change.path, Zxid(0), Zxid(change.zxid.0 - 1));
     earlier_states.iter().flatten().any(|earlier| earlier.owner == deleter && earlier.version == node.version)
@@ -172,7 +179,7 @@ impl Task {
         self.pick(others.filter_map(|node| path(&node.value)).collect())
     }
 
-    /// `counter` names the coverage counter for this deletion.
+    /// Announces the deletion to `ledger`, deletes the node, and increments `counter` on success.
     async fn record_and_delete_as_operator(&self, ledger: &RefCell<DeletionLedger>, path: &str, counter: &'static str) {
         ledger.borrow_mut().operator_deletes.insert(path.to_owned());
         self.delete_as_operator(path, counter).await;

@@ -1,4 +1,4 @@
-//! Simulates users of [`KeptNode`], which recreates its node whenever that is lost.
+//! Simulates users of [`KeptNode`], which recreates its node whenever the node is lost.
 //!
 //! For example, a task keeps `/kept/own-7`, changes its data, and releases it. Meanwhile, its
 //! session may expire. A task of another process may act as an *operator*, and delete or overwrite
@@ -36,14 +36,22 @@ const OPERATOR_DATA: &[u8] = b"intruded";
 /// A path that several processes want.
 const SHARED_PATH: &str = "/kept/shared";
 
+// Labels of coverage counters.
+const ACCEPTED_FOREIGN_DATA: &str = "accepted";
+const RECREATED: &str = "made again";
+const RECREATED_AT_SAME_PATH: &str = "kept its number";
+const LEFT_ON_SERVER: &str = "left";
+const FAILED_ON_FOREIGN_NODE: &str = "refused";
+const REMOVE_CANCELLED: &str = "removal given up";
+const SET_WHILE_NOT_PRESENT: &str = "set while away";
+
 workload! {
     /// Kept nodes.
     pub struct KeptNodes;
     name: "kept-nodes",
     script: Keepers::default(),
     counters: [
-        // The handle had adopted another writer's data.
-        "accepted",
+        ACCEPTED_FOREIGN_DATA,
         "blocked",
         "disturbed by deletion",
         "disturbed by data",
@@ -51,21 +59,16 @@ workload! {
         "established",
         "inherited",
         "kept at rest",
-        // A sequential node was recreated at its former path.
-        "kept its number",
-        // A task stopped keeping a persistent node without deleting it.
-        "left",
-        "made again",
-        // A handle with `OnForeign::Fail` reached the state `Failed`.
-        "refused",
-        // A call of `remove` was cancelled.
-        "removal given up",
+        RECREATED_AT_SAME_PATH,
+        LEFT_ON_SERVER,
+        RECREATED,
+        FAILED_ON_FOREIGN_NODE,
+        REMOVE_CANCELLED,
         "removed",
         "replaced in one transaction",
         "sequential",
         "set",
-        // A task set new data while the handle was not `Present`.
-        "set while away",
+        SET_WHILE_NOT_PRESENT,
         "stolen",
         "waited until it was free",
     ],
@@ -149,7 +152,7 @@ impl Script for Keepers {
 
     fn start(worker: Worker<Self>) {
         for task in 0..worker.between(1, 3) {
-            // The tasks of a process share a session, and the competition is between sessions.
+            // Sessions compete for `SHARED_PATH`. These tasks share a session, so only one tries.
             let competes_for_shared = task == 0;
             worker.spawn(worker.clone().keep_nodes(competes_for_shared));
         }
@@ -191,38 +194,40 @@ impl Entry<Node> {
         let state = self.handle.state();
         let session = self.task.client.session().unwrap_or_default();
         let wanted_data = self.wanted_data.borrow();
-        // The whole message reads "client P1 of <session> keeps <path>: <what>; ...".
         let violation = |what: &str, node: Option<&NodeState>| {
-            Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path_or_tag)))
+            Err(self.violation(
+                "kept",
+                format!("(session {session}) keeps {}, but {what}: {state:?}, {node:?}", self.path_or_tag),
+            ))
         };
         match &state {
             KeptState::Present(presence) => {
                 let node = oracle.node(&presence.path);
-                let Some(found) = node else { return violation("it is not there", None) };
+                let Some(found) = node else { return violation("the node does not exist", None) };
                 let no_owner = SessionId(0);
                 let owner = if self.kind == Kind::Persistent { no_owner } else { session };
                 if found.owner != owner || found.czxid != presence.created {
-                    return violation("it is another one", node);
+                    return violation("the node has the wrong owner or czxid", node);
                 }
                 let data = found.data.clone().unwrap_or_default();
                 // `is_current` is the handle's claim that it has written the last `set_data`.
                 let handle_agrees = presence.is_current && data == self.handle.data();
                 if !handle_agrees || !self.allows_data(&data) {
-                    return violation(&format!("it has other data, and was to have {wanted_data}"), node);
+                    return violation(&format!("the node or handle is out of date (last set: {wanted_data:?})"), node);
                 }
                 if !presence.path.contains(&self.path_or_tag) {
-                    return violation("it is somewhere else", node);
+                    return violation("the handle reports a different path", node);
                 }
                 Ok(Some(presence.path.to_string()))
             }
             KeptState::Blocked { owner } if matches!(self.kind, Kind::Shared(_)) => {
                 match oracle.node(&self.path_or_tag) {
                     Some(node) if node.owner == *owner && *owner != session => Ok(None),
-                    node => violation("it waits for an owner that does not exist", node),
+                    node => violation("the handle waits for its own session, or one that does not own the node", node),
                 }
             }
             KeptState::Failed(_) if self.kind == Kind::Shared(OnForeign::Fail) => Ok(None),
-            _ => violation("it is not at rest", oracle.node(&self.path_or_tag)),
+            _ => violation("the handle is in an unexpected final state", oracle.node(&self.path_or_tag)),
         }
     }
 }
@@ -334,9 +339,8 @@ impl Worker<Keepers> {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
-                    // Cancel the call early. On an inherited path, it could wait until the
-                    // predecessor's session expires. `None` means cancelled, after fewer than 12
-                    // polls.
+                    // Cancel the call within 12 polls, because on an inherited path it could wait
+                    // until the predecessor's session expires.
                     let outcome = self.cancel_within_polls(12, node.handle.established()).await;
                     self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
@@ -352,7 +356,7 @@ impl Worker<Keepers> {
     }
 
     fn set_new_data(&self, node: &Node, data: String) {
-        self.count(if node.handle.presence().is_none() { "set while away" } else { "set" });
+        self.count(if node.handle.presence().is_none() { SET_WHILE_NOT_PRESENT } else { "set" });
         node.wanted_data.replace(data);
         node.handle.set_data(&*node.wanted_data.borrow());
     }
@@ -366,8 +370,8 @@ impl Worker<Keepers> {
                 let path = presence.path.to_string();
                 if let Some((last_path, last_created)) = &history.last_present {
                     if *last_created != presence.created {
-                        self.count("made again");
-                        self.count_if(kind == Kind::Sequential && *last_path == path, "kept its number");
+                        self.count(RECREATED);
+                        self.count_if(kind == Kind::Sequential && *last_path == path, RECREATED_AT_SAME_PATH);
                     }
                 }
                 history.last_present = Some((path, presence.created));
@@ -379,7 +383,7 @@ impl Worker<Keepers> {
             }
             KeptState::Failed(error) => {
                 self.note(|| format!("fails: {error}"));
-                self.count_if(kind == Kind::Shared(OnForeign::Fail), "refused");
+                self.count_if(kind == Kind::Shared(OnForeign::Fail), FAILED_ON_FOREIGN_NODE);
             }
             KeptState::Pending | KeptState::Ended => {}
             other => self.report_violation(format!("an unknown state: {other:?}")),
@@ -387,7 +391,7 @@ impl Worker<Keepers> {
         // The task's own data always ends with the node's number. Other data was accepted
         // from another writer.
         let has_own_data = node.handle.data().ends_with(format!(" of {}", node.number).as_bytes());
-        self.count_if(!has_own_data, "accepted");
+        self.count_if(!has_own_data, ACCEPTED_FOREIGN_DATA);
     }
 
     /// Deletes or changes the node of another process, as operators do.
@@ -408,15 +412,15 @@ impl Worker<Keepers> {
     async fn release_randomly(&self, Node { kind, handle, path_or_tag, .. }: Node) {
         self.note(|| format!("lets go of {path_or_tag} in {:?}", handle.state()));
         match self.below(4) {
-            // An ephemeral node that is left would count as a leak in `check_at_rest`.
+            // `leave` does not delete the node. For an ephemeral one, that would count as a leak.
             0 if kind == Kind::Persistent => {
                 handle.leave();
-                self.count("left");
+                self.count(LEFT_ON_SERVER);
             }
             0 => {
                 // The node must not leak even if `remove` is cancelled after a few polls.
                 let is_cancelled = self.cancel_within_polls(6, handle.remove()).await.is_none();
-                self.count_if(is_cancelled, "removal given up");
+                self.count_if(is_cancelled, REMOVE_CANCELLED);
             }
             1 | 2 => {
                 // `call_and_count` tolerates quota and ACL errors in the tree at `path`. A tag is
@@ -426,7 +430,9 @@ impl Worker<Keepers> {
                 // `check_at_rest` looks for leftovers only among the ephemeral nodes, so check here
                 // that a persistent one is gone.
                 if is_removed && kind == Kind::Persistent {
-                    self.require(!self.committed_tree_has(path), || format!("{path} was removed, and is there"));
+                    self.require(!self.committed_tree_has(path), || {
+                        format!("{path} still exists after `remove` succeeded")
+                    });
                 }
             }
             _ => {

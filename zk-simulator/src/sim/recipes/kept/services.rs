@@ -110,7 +110,7 @@ impl Script for Registrations {
         self.directories.of_live_clients().iter().try_for_each(|entry| {
             let (service, directory) = &entry.value;
             check_directory(oracle, &format!("{BASE}/{service}"), directory)
-                .map_err(|what| entry.violation(Self::CHECK, format!("follows {service}: {what}")))
+                .map_err(|what| entry.violation(Self::CHECK, format!("has a wrong directory of {service}: {what}")))
         })
     }
 }
@@ -133,8 +133,7 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
             return Ok(presence.path.to_string());
         }
     }
-    // The whole message reads "client P1 of <session> offers <instance>: <state>".
-    Err(entry.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
+    Err(entry.violation("discovery", format!("(session {session}) has no node that matches {wanted:?}: {state:?}")))
 }
 
 /// Checks that a directory lists exactly the committed children of `path`: each either as the
@@ -142,17 +141,18 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
 fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) -> Result<(), String> {
     let view = directory.snapshot();
     if view.is_stale() {
-        return Err("it is not up to date at rest".to_string());
+        return Err("the view is still stale at rest".to_string());
     }
     let mut count = 0;
     // `found.node` is the name of the instance's node, and `found.created` its `czxid`.
     for found in view.iter() {
-        let node =
-            oracle.node(&format!("{path}/{}", found.node)).ok_or_else(|| format!("{} is not there", found.node))?;
+        let node = oracle
+            .node(&format!("{path}/{}", found.node))
+            .ok_or_else(|| format!("{} is listed, but does not exist", found.node))?;
         let data = node.data.clone().unwrap_or_default();
         let is_same = ServiceInstance::from_json(&data).is_ok_and(|stored| stored == found.instance);
         if !is_same || found.created != node.czxid {
-            return Err(format!("{found:?} is {node:?}"));
+            return Err(format!("{found:?} differs from the committed node {node:?}"));
         }
         count += 1;
     }
@@ -160,12 +160,17 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
         let data = oracle.node(path).map(|node| node.data.clone().unwrap_or_default());
         let parse_error = data.as_ref().and_then(|data| ServiceInstance::from_json(data).err());
         if parse_error.as_ref() != Some(error) {
-            return Err(format!("{path} is said to be wrong: {error}, and is {data:?}"));
+            return Err(format!(
+                "{path} is listed as unreadable ({error}), but its data {data:?} gives {parse_error:?}"
+            ));
         }
     }
     let stored: Vec<&str> = oracle.children(path).collect();
     if count + view.unreadable().len() != stored.len() {
-        return Err(format!("it has {count} instances and {:?}, and there are {stored:?}", view.unreadable()));
+        return Err(format!(
+            "expected {stored:?}, found {count} instances and the unreadable nodes {:?}",
+            view.unreadable()
+        ));
     }
     Ok(())
 }
@@ -197,7 +202,7 @@ impl Worker<Registrations> {
             match provider.pick_for("key") {
                 Some(picked) => {
                     self.count(if view.is_stale() { "picked without a connection" } else { "picked" });
-                    self.require(picked.enabled, || format!("{picked:?} is disabled"));
+                    self.require(picked.enabled, || format!("the provider picked a disabled instance: {picked:?}"));
                     if self.once_in(3) {
                         // Enough errors make the provider treat the instance as down.
                         provider.note_error(&picked);
@@ -206,7 +211,9 @@ impl Worker<Registrations> {
                 None => {
                     self.count("nothing picked");
                     // `note_error` cannot cause this: if all instances are down, any is picked.
-                    self.require(usable == 0, || format!("none of {usable} is picked of {view:?}"));
+                    self.require(usable == 0, || {
+                        format!("the provider picked none of {usable} enabled instances: {view:?}")
+                    });
                 }
             }
             if self.once_in(10) {
@@ -273,8 +280,8 @@ impl Worker<Registrations> {
         // registration or cancel the call, but wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
-        // The tree in which `unregister` works. A sequential node is a sibling of `path`. `release`
-        // tolerates injected quota and ACL errors in this tree.
+        // `release` tolerates injected quota and ACL errors in this subtree. A sequential node has
+        // a longer name than `path`, so use the parent for it.
         let affected_tree = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
@@ -284,9 +291,10 @@ impl Worker<Registrations> {
         let was_unregistered =
             self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
         if was_unregistered {
-            // A sequential node is not at `path`, so it always passes this check. `check_at_rest`
-            // reports those that are left.
-            self.require(!self.committed_tree_has(path), || format!("{id} was unregistered, and is there"));
+            // This misses a leaked sequential node, whose path differs. `check_at_rest` finds it.
+            self.require(!self.committed_tree_has(path), || {
+                format!("{id} still has a node after `unregister` succeeded")
+            });
         }
     }
 

@@ -18,8 +18,8 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
 
     pair.reconnect();
 
-    // `c` and `w` come from `Pair::submit`, so they fail. `d` comes from `submit_small`, so it is
-    // resent. `e` was never sent.
+    // The session resends only the reads from `submit_reads`, bundled (`a`, `b`) or not (`d`). The
+    // ordinary requests `c` and `w` fail. `e` was still queued.
     assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
     let sent = pair.take_requests();
     assert_eq!(abbreviate(&sent), ["a", "b", "d", "e"]);
@@ -29,7 +29,7 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
 }
 
 #[test]
-fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol() {
+fn the_reads_of_a_bundle_are_resent_singly_after_a_protocol_error() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abc");
     pair.flush();
@@ -43,29 +43,29 @@ fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol(
 
 #[test]
 fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
-    let refusals: [(ErrorCode, Bytes); 4] = [
+    let bad_replies: [(ErrorCode, Bytes); 4] = [
         (ErrorCode::MarshallingError, Bytes::new()),
         (ErrorCode::Ok, Bytes::new()),
         (ErrorCode::Ok, data_body(b"as if it were one read")),
         (ErrorCode::Ok, reply_body(&[])),
     ];
-    for (err, body) in refusals {
+    for (err, body) in bad_replies {
         let mut pair = Pair::connected();
         submit_reads(&mut pair, "abc");
         let sent = pair.take_request();
 
         pair.deliver(&reply(sent.xid, ANY_ZXID, err, &body));
 
-        let again = pair.take_requests();
-        assert_eq!(abbreviate(&again), ["a", "b", "c"], "{err} {body:?}");
-        again.iter().for_each(|request| pair.answer(request, &data_body(b"")));
+        let resent = pair.take_requests();
+        assert_eq!(abbreviate(&resent), ["a", "b", "c"], "{err} {body:?}");
+        resent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
         assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "c: Ok"]);
         assert_eq!(pair.session().metrics().queued_bytes, 0);
     }
 }
 
 #[test]
-fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
+fn a_reply_with_too_few_results_resends_only_the_unanswered_reads() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abc");
     let sent = pair.take_request();
@@ -82,6 +82,7 @@ fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
 fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abcd");
+    // The server fails the bundle first, and then each resent read.
     for frames in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
         let sent = pair.take_requests();
         assert_eq!(abbreviate(&sent), frames);
@@ -90,7 +91,7 @@ fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
     assert_eq!(pair.take_events().len(), 4, "a single read's error is final");
 }
 
-/// Both of these replies normally make the session resend the reads of a bundle singly. Here, a
+/// A system error or a reply without results normally makes the session resend the reads. Here, a
 /// later write is already in flight, so resending would break the order of requests.
 #[test]
 fn reads_are_never_resent_after_a_later_request() {

@@ -9,7 +9,7 @@ use crate::session::support::*;
 
 /// A server without `multiRead` closes the connection, which would lose other requests in flight.
 #[test]
-fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
+fn a_read_waits_for_the_reply_to_the_first_bundle() {
     let mut pair = Pair::connected();
     submit_reads(&mut pair, "ab");
     pair.submit(&Exists::new("/e"), 'e');
@@ -18,7 +18,7 @@ fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
 }
 
 #[test]
-fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
+fn a_write_waits_for_the_reply_to_the_first_bundle() {
     let mut pair = Pair::connected();
     submit_reads(&mut pair, "ab");
     submit_write(&mut pair, 'w');
@@ -26,7 +26,7 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     let sent = pair.take_request();
     assert_eq!(abbreviate(std::slice::from_ref(&sent)), ["(ab)"]);
     pair.assert_no_events();
-    // Only pings are exempt from the wait. One is due after a quarter of the session timeout.
+    // Only pings are exempt from the wait. One is due after a quarter of the 30 s session timeout.
     pair.advance(10 * SECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
     pair.answer_ping();
@@ -39,7 +39,7 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
 /// The first bundle causes a disconnect if the server lacks `multiRead`. A write in flight would
 /// then fail with `Lost`, so the bundle waits for the reply to that write.
 #[test]
-fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
+fn the_first_bundle_waits_for_writes_in_flight() {
     let mut pair = Pair::connected();
     submit_write(&mut pair, 'w');
     submit_reads(&mut pair, "ab");
@@ -54,7 +54,7 @@ fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
 
     submit_write(&mut pair, 'w');
     submit_reads(&mut pair, "cd");
-    assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"], "later ones wait for nothing");
+    assert_eq!(abbreviate(&pair.take_requests()), ["=", "(cd)"], "only the first bundle waits for writes");
 }
 
 /// A server without `multiRead` answers it with `Unimplemented`, and closes the connection. The
@@ -74,11 +74,11 @@ fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     pair.refuse_as_unimplemented(&sent);
     pair.connect(&Handshake::default());
 
-    // `Left` means that the client has closed the connection itself.
+    // `Left`: on `Unimplemented`, the client disconnects without waiting for the server to do so.
     assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
     assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "="]);
     // A second, unrelated disconnect loses the write. The three unanswered reads are resent.
     pair.reconnect();
     submit_reads(&mut pair, "de");
-    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "d", "e"], "the session remembers this server");
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b", "c", "d", "e"], "bundling stays off for this server");
 }

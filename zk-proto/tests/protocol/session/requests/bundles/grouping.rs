@@ -2,6 +2,9 @@
 //!
 //! `submit_reads(pair, "ab")` reads `/a` and `/b`, with the tags `a` and `b`. `abbreviate` writes
 //! their bundle as `(ab)`, and a write as `=`. The [parent module](super) describes the setup.
+//!
+//! Only reads with a *declared size*, the most data that the caller expects, can be bundled.
+//! `submit_reads` and `submit_small` declare one, whereas the methods of `Pair` do not.
 
 use zk_proto::record::{GetChildrenResponse, MultiEntry, MultiResponse, MultiResult};
 
@@ -28,7 +31,7 @@ fn only_consecutive_bundleable_reads_share_a_frame() {
 }
 
 #[test]
-fn lists_of_children_share_a_frame_with_data() {
+fn get_children_and_get_data_share_a_bundle() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "a");
     submit_small(&mut pair, &GetChildren::new("/b"), 'b', SubmitOptions::default());

@@ -2,6 +2,8 @@
 //!
 //! `submit_reads(pair, "ab")` reads `/a` and `/b`, with the tags `a` and `b`. `abbreviate` writes
 //! their bundle as `(ab)`, and a write as `=`. The [parent module](super) describes the setup.
+//!
+//! Each read *declares* the maximum size of its node. `submit_reads` declares 100 bytes.
 
 use super::{
     abbreviate, answer_bundle, submit_reads, submit_reads_of_size, submit_write, supporting_bundles,
@@ -19,7 +21,7 @@ fn bundled_reads_below_two_disables_bundles() {
 }
 
 #[test]
-fn a_bundle_is_bounded_in_reads() {
+fn bundled_reads_limits_the_reads_per_bundle() {
     let mut pair = supporting_bundles_with(|config| config.limits.bundled_reads = 3);
     submit_reads(&mut pair, "abcdefgh");
     assert_eq!(abbreviate(&pair.take_requests()), ["(abc)", "(def)", "(gh)"]);
@@ -49,6 +51,7 @@ fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
     submit_reads(&mut pair, "abcd");
     let sent = pair.take_request();
 
+    // `b` is one byte larger than declared.
     answer_bundle(&mut pair, &sent, &[Ok(&[0; 100]), Ok(&[0; 101])]);
 
     assert_eq!(pair.take_events(), ["a: Ok", "b: Ok"]);
@@ -76,7 +79,7 @@ fn a_bundle_does_not_exceed_the_maximum_frame_size() {
 }
 
 #[test]
-fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
+fn a_bundle_uses_only_the_free_in_flight_slots() {
     // The write takes one slot, and so does each read, even within a bundle.
     for (limit, expected) in [(4, "(abc)"), (2, "a")] {
         let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = limit);
@@ -90,7 +93,7 @@ fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
 
 /// The size of a lost bundle may have caused the disconnect, so the session starts small again.
 #[test]
-fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
+fn after_a_lost_bundle_the_bundle_size_grows_by_one_every_32_reads() {
     // Turns off the adaptive limit on requests in flight, so that all are sent at once.
     let mut pair = supporting_bundles_with(|config| config.limits.min_in_flight_requests = usize::MAX);
     submit_reads(&mut pair, "ab");
@@ -105,5 +108,5 @@ fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
     let reads: Vec<_> = frames.iter().map(|frame| frame.trim_matches(['(', ')']).len()).collect();
     // The two lost reads and the next 32 are sent singly, 32 more in pairs, and the last three
     // together.
-    assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
+    assert_eq!(reads, [vec![1; 2 + 32], vec![2; 32 / 2], vec![3]].concat());
 }

@@ -28,8 +28,7 @@ fn each_read_of_a_bundle_gets_its_own_result() {
     assert_eq!(pair.session().last_zxid().0, pair.zxid);
     assert_eq!(read_counts(&pair), (ok_before + 2, errors_before + 2));
     let metrics = pair.session().metrics();
-    // The metrics show only `getData`, and no `multiRead`.
-    assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
+    assert_eq!(metrics.operations.len(), 1, "bundled reads count as `getData`, not as `multiRead`");
     assert_eq!(metrics.in_flight, 0);
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);
@@ -50,7 +49,7 @@ fn equal_reads_share_a_result() {
 }
 
 #[test]
-fn each_read_keeps_its_time_limit() {
+fn each_read_of_a_bundle_has_its_own_timeout() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "a");
     let limit = with_timeout(SECOND);
@@ -70,16 +69,17 @@ fn an_error_in_a_results_header_fails_only_that_read() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abc");
     let sent = pair.take_request();
+    // ClickHouse Keeper encodes a failed read as a header without a body. The header has the read's
+    // opcode instead of `OpCode::Error`.
     let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
-    // As ClickHouse Keeper writes it: the read's own operation, and no body.
     let body = [failed, reply_body(&[Ok(b"2"), Ok(b"3")])].concat();
 
     pair.answer(&sent, &body);
 
     let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
     assert_eq!(take_read_results(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
-    // The session has its own parser for bundles. `MultiResponse` must read and write this form
-    // too.
+    // The session does not parse bundles with `MultiResponse`, so check separately that this type
+    // decodes and encodes the same bytes.
     let decoded: MultiResponse = Decoder::new(body.clone().into()).get().unwrap();
     assert_eq!(decoded.entries[0].body, MultiResult::Error(ErrorResponse { err: ErrorCode::NoNode }));
     assert_eq!(record(&decoded), body);
@@ -87,7 +87,7 @@ fn an_error_in_a_results_header_fails_only_that_read() {
 
 /// A throttling server would refuse single reads too, so the session does not resend them.
 #[test]
-fn an_error_of_the_whole_request_is_that_of_each_read() {
+fn a_throttled_bundle_fails_each_of_its_reads() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "ab");
     pair.refuse_next(ErrorCode::ThrottledOp);
