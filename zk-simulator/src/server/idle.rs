@@ -11,15 +11,16 @@ impl Server {
     /// containers and expired TTL nodes, while it could delete nothing. That saves most wake-ups of
     /// an idle server.
     ///
-    /// A skipped check stays due, so the caller must handle any elapsed timeout before it passes
-    /// input. Otherwise that check would run late, and see nodes that the input has changed.
+    /// Before it passes input, the caller must call `handle_timeout` if `poll_timeout` has elapsed.
+    /// Otherwise the skipped check would run after the input, and could, for example, immediately
+    /// delete a container that the input has emptied.
     pub fn poll_next_change(&self) -> Option<Instant> {
         if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline_without_reaping() }
     }
 
     /// Returns whether any ACL so far has restricted reading. If so, the server may have withheld a
-    /// watch event from a client. Until then, `Cluster` can suspend the periodic reads with which
-    /// idle clients look for such unreported changes.
+    /// watch event from a client. While this is false, `Cluster` can suspend the periodic reads
+    /// with which idle clients look for such unreported changes.
     pub fn may_withhold_events(&self) -> bool {
         self.tree.has_denied_reads
     }

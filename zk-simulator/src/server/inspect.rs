@@ -127,7 +127,7 @@ impl Server {
         Peaks { reply_bytes: self.connections.largest_frame, transaction_bytes: self.statistics.largest_transaction }
     }
 
-    /// Returns the largest size that the ephemeral paths of one session have had.
+    /// Returns the peak total size, in bytes, of any one session's ephemeral paths.
     #[cfg(feature = "simulator")]
     pub(crate) fn peak_ephemeral_bytes(&self) -> usize {
         self.statistics.peak_ephemeral_bytes
@@ -226,7 +226,7 @@ mod tests {
         harness.server.restart(harness.now);
 
         assert!(harness.wants_close(connection));
-        // 18 s have passed after this, and the session timeout is 10 s.
+        // Without the restart, 9 s + 9 s would exceed the session timeout of 10 s.
         harness.advance(Duration::from_secs(9));
         assert!(harness.server.node("/e").is_some(), "the timeout has restarted");
         assert_eq!(harness.resume_session(&session.unwrap()).1.map(|answer| answer.timeout_ms), Some(10_000));

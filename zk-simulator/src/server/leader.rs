@@ -86,8 +86,8 @@ impl Server {
         self.close_session_txn(session)
     }
 
-    /// Returns the transaction of a write. `has_moved` says that the session has since been resumed
-    /// at another server, which makes the write fail.
+    /// Returns the transaction of a write. `has_moved` means that the session has since been
+    /// resumed at another server, which makes the write fail.
     ///
     /// As in ZooKeeper, a failed write normally gets a transaction too, so it is returned as `Ok`.
     ///

@@ -55,7 +55,7 @@
 //!
 //! The server refuses `reconfig`, as a real single server does. The only SASL mechanism is
 //! DIGEST-MD5. The internal operation `deleteContainer` is answered as an unknown one. A
-//! `createTTL` that would crash real servers for good is refused.
+//! `createTTL` that would permanently crash a real server is refused.
 //!
 //! # Where to begin reading
 //!
@@ -428,7 +428,7 @@ mod tests {
         assert_eq!(harness.server.node("/e"), None);
         assert_eq!(harness.server.sessions().len(), 0);
         // Zxids 1 and 2 created the session and the node.
-        assert_eq!(harness.server.zxid(), Zxid(3), "its end is a transaction");
+        assert_eq!(harness.server.zxid(), Zxid(3), "the expiry must take one transaction");
     }
 
     #[test]

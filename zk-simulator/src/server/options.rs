@@ -6,8 +6,8 @@ use super::requests::sasl::Users;
 
 /// The release that the server imitates where releases differ.
 ///
-/// Versions are ordered by their features: an earlier one has no feature that a later one lacks.
-/// `Keeper26` is the exception.
+/// Versions are ordered by their features: each has all the features of the earlier ones. The
+/// exception is `Keeper26`, which sorts last but lacks a few operations of 3.9.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Version {
@@ -65,8 +65,8 @@ pub enum Version {
     ///   operation code and the error.
     /// * In a multi, the result for a container or TTL node has the operation code of its request.
     ///
-    /// Not imitated, besides what `Keeper` lists: the real server reports an owner in a container's
-    /// `Stat`.
+    /// Not imitated: the owner that the real server reports in a container's `Stat`, and everything
+    /// that is not imitated for `Keeper`.
     Keeper26,
 }
 
@@ -139,9 +139,9 @@ pub struct Options {
     /// Whether persistent watches are supported. Servers before 3.6 answer them as an unknown
     /// operation, and close the connection.
     pub persistent_watches: bool,
-    /// Whether watches are kept as by
-    /// `-Dzookeeper.watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized`:
-    /// without persistent watches, for which the server returns a marshalling error.
+    /// Whether to imitate a server started with
+    /// `-Dzookeeper.watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized`. Such
+    /// a server refuses persistent watches with a marshalling error.
     pub optimized_watches: bool,
     /// Whether to filter replayed events by ACL, as ZooKeeper 3.9.6 does. Suppose that a watched
     /// node changes while the client is disconnected, and the client may not read it. After the
@@ -164,8 +164,7 @@ pub struct Options {
     pub client_port: u16,
     /// The upper byte of session ids.
     pub server_id: u8,
-    /// The wall clock at `Instant::ORIGIN`, since 1970. `ctime` and
-    /// `mtime` follow from it.
+    /// The Unix time at `Instant::ORIGIN`. `ctime` and `mtime` follow from it.
     pub wall_clock: Duration,
     /// The order of child lists and ephemeral nodes, which real servers leave undefined.
     pub order: Order,

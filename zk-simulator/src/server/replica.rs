@@ -50,7 +50,7 @@ pub(super) struct ClientRequest {
     is_throttled: bool,
 }
 
-/// What an answer of the leader belongs to.
+/// The handshake or request that waits for the leader's next answer on a connection.
 enum AwaitingLeader {
     Handshake(Handshake),
     Request(ClientRequest),
@@ -129,7 +129,7 @@ impl Server {
     pub(crate) fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
         self.advance_clock(now);
         let requester = requester.and_then(|connection| self.connections.slot(connection));
-        // A session that ends loses its connection, unless that waits for the reply to its close.
+        // Drop the connection of an ended session, unless it sent the close and needs the reply.
         if let Action::CloseSession { .. } = txn.action {
             self.drop_connection_except(txn.session, requester);
         }
@@ -185,8 +185,8 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| !replica.requests_to_forward.is_empty())
     }
 
-    /// Returns whether `id` may be a local session that this server has created. Only then can a
-    /// read-only server report an unknown session as expired: for others, it would need the leader.
+    /// Returns whether `id` may be a local session that this server has created. A read-only server
+    /// may report only such a session as expired, because only the leader knows about the others.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
         // A standalone server has created all sessions itself.
         let Some(replica) = &self.replica else { return true };

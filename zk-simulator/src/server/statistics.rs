@@ -17,8 +17,8 @@ pub(super) struct Statistics {
     pub(super) sent: u64,
     /// The size of the largest transaction that was applied.
     pub(super) largest_transaction: usize,
-    /// The largest total size that the encoded paths of one session's ephemeral nodes have had.
-    /// The transaction that closes a session lists all of these paths.
+    /// The peak total size of any one session's encoded ephemeral paths. The transaction that
+    /// closes a session lists all of these paths.
     pub(super) peak_ephemeral_bytes: usize,
     /// Request counts, indexed by the operation code minus `FIRST_OP`.
     requests: [u64; OPS],

@@ -34,7 +34,7 @@ impl Frame {
     }
 
     pub(crate) fn event(&self) -> (EventType, String) {
-        assert_eq!(self.header.xid, -1, "no event: {self:?}");
+        assert_eq!(self.header.xid, -1, "expected a watch event: {self:?}");
         let event: WatcherEvent = self.decode();
         (event.event_type, event.path.unwrap().into())
     }
@@ -98,7 +98,7 @@ impl Harness {
             output.extend_from_slice(&bytes);
         }
         let frames = std::iter::from_fn(|| split_frame(&mut output, usize::MAX).unwrap()).collect();
-        assert!(output.is_empty(), "half a frame: {output:?}");
+        assert!(output.is_empty(), "the output ends with an incomplete frame: {output:?}");
         frames
     }
 

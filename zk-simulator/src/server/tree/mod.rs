@@ -77,8 +77,8 @@ pub(super) struct Creation {
     pub(super) data: Option<Bytes>,
     pub(super) acl: AclList,
     pub(super) owner: Owner,
-    /// The parent's sequence counter after the creation. It is ignored if it has wrapped around, so
-    /// a counter at `i32::MAX` stays there.
+    /// The parent's sequence counter after the creation. `create` only ever raises the counter, so
+    /// a counter at `i32::MAX` stays there instead of wrapping around.
     pub(super) parent_sequence: i32,
 }
 
@@ -131,7 +131,7 @@ impl Tree {
             flags.data = Some(Box::from([0b1111_1111, 0b1111_1100]));
         }
         if let Some(config) = self.get_mut(CONFIG_PATH) {
-            // A real server sets this node's ACL at startup with version -1, and stores that.
+            // A real server sets this node's ACL at startup, and leaves its ACL version at -1.
             config.aversion = -1;
         }
     }
@@ -278,6 +278,7 @@ impl Tree {
         Some(node.stat())
     }
 
+    /// Counts the descendants of an existing node.
     pub(super) fn descendants(&self, path: &str) -> usize {
         match path {
             "/" => self.nodes.len() - 1,
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn keeper_counts_changes_of_children_and_keeps_the_pzxid_at_a_deletion() {
+    fn keeper_counts_child_data_changes_in_cversion_and_keeps_pzxid_on_delete() {
         let mut tree = Tree::new(Version::Keeper26);
         let parent_sequence = 1;
         create(&mut tree, "/a", parent_sequence, Zxid(5));
@@ -344,7 +345,8 @@ mod tests {
         tree.delete("/a/b", Zxid(8)).unwrap();
 
         let node = tree.get("/a").unwrap();
-        // Clients see the create, the set and the delete. The sequence counter has only the create.
+        // `cversion` counts the create, the set and the delete. `pzxid` and the sequence counter
+        // reflect only the create.
         assert_eq!(node.stat().cversion, 3);
         assert_eq!(node.pzxid, Zxid(6));
         assert_eq!(node.sequence_counter, 1);

@@ -13,16 +13,16 @@ pub(crate) type AclList = Arc<[Acl]>;
 /// The longest time to live: 40 bits of milliseconds.
 pub(crate) const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
-/// What deletes a node besides a request.
+/// The kind of a node, which decides when the server deletes it automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// Nothing: a persistent node.
+    /// A persistent node, which is never deleted automatically.
     None,
-    /// The end of this session: an ephemeral node.
+    /// An ephemeral node, deleted when this session ends.
     Session(SessionId),
-    /// The deletion of its last child: a container.
+    /// A container, deleted after its last child.
     Container,
-    /// This many milliseconds without a change and without children: a TTL node.
+    /// A TTL node, deleted if it has no children and is unchanged for this many milliseconds.
     Ttl(i64),
 }
 

@@ -54,7 +54,7 @@ pub(super) enum Sasl {
 
 impl Factory for Sasl {
     fn start(&self, _server: &Server, nonce: [u8; 16]) -> Box<dyn Mechanism> {
-        Box::new(Exchange { sasl: *self, steps: 0, nonce: nonce[0] })
+        Box::new(Exchange { sasl: *self, steps: 0, random_byte: nonce[0] })
     }
 }
 
@@ -68,8 +68,8 @@ impl Sasl {
 struct Exchange {
     sasl: Sasl,
     steps: u32,
-    /// A random byte, which decides whether `Sasl::Aborts` fails this time.
-    nonce: u8,
+    /// Decides whether `Sasl::Aborts` fails this time.
+    random_byte: u8,
 }
 
 impl Mechanism for Exchange {
@@ -83,7 +83,7 @@ impl Mechanism for Exchange {
             (Sasl::ByApplication, 1) => Step::Deferred,
             (Sasl::Slow, 1) => Step::Deferred,
             (Sasl::ByApplication | Sasl::Slow, _) => Step::Done,
-            (Sasl::Aborts, _) if self.nonce % 3 != 0 => Step::Abort(SaslFailure("not now".to_owned())),
+            (Sasl::Aborts, _) if self.random_byte % 3 != 0 => Step::Abort(SaslFailure("not now".to_owned())),
             (Sasl::Aborts, _) => Step::SendLast("token".into()),
             (Sasl::Strict, _) => Step::Send("token".into()),
             (Sasl::Fails, _) => Step::Fail(SaslFailure("no ticket".to_owned())),

@@ -131,7 +131,10 @@ impl Write {
             return Ok(());
         }
         let Self { process, what, outcome } = self;
-        Err(Violation::new("writes", format!("client P{process}: {what} was told {outcome:?}, and done {times} times")))
+        Err(Violation::new(
+            "writes",
+            format!("client P{process}: {what} has the outcome {outcome:?}, but was applied {times} times"),
+        ))
     }
 }
 

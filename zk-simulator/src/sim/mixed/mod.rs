@@ -42,7 +42,7 @@ impl Workload for Mixed {
         "mixed"
     }
 
-    /// The cases that must each occur with some seed. Tasks report them with `process.count`.
+    /// The coverage counters. At least one run must increment each, with `process.count`.
     fn counters(&self) -> &'static [&'static str] {
         &[
             "close",
@@ -60,7 +60,7 @@ impl Workload for Mixed {
         ]
     }
 
-    /// Every operation, error and event must occur with some seed.
+    /// Requires that the runs of all seeds together cover every operation, error and event.
     fn is_thorough(&self) -> bool {
         true
     }
@@ -158,11 +158,11 @@ impl Application for MixedApp {
         shared.ledger.check_nothing_pending()?;
         shared.ledger.check(oracle)?;
         for (process, watch_set) in &self.watch_sets {
-            let named = |violation: Violation| Violation {
+            let with_client_name = |violation: Violation| Violation {
                 what: format!("client P{process}: {}", violation.what),
                 ..violation
             };
-            watch_set.borrow_mut().check_at_rest(oracle).map_err(named)?;
+            watch_set.borrow_mut().check_at_rest(oracle).map_err(with_client_name)?;
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ async fn poll_watches(actor: Actor) {
     })
     .await;
 
-    // Check the remaining events, but no longer whether the watches of old sessions have ended.
+    // Check the remaining events. `None` skips the check for watches of earlier sessions.
     check_ready_events(process, watch_set, None);
     // As in `killed`, drop the watchers outside the borrow.
     let watchers = watch_set.borrow_mut().close();
@@ -274,8 +274,8 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     // `None` if the watch has been removed meanwhile.
     let location = watch_set.borrow().path(resync.watch);
     let Some((chroot, path)) = location else { return };
-    // `chroot` is a `Chroot`, not an `Option`: `is_none` means that it is `/`.
-    let client = if chroot.is_none() { Ok(client) } else { client.chroot(chroot.as_str()) };
+    let is_at_root = chroot.is_none();
+    let client = if is_at_root { Ok(client) } else { client.chroot(chroot.as_str()) };
     let Ok(client) = client else { return };
     // `check_at_rest` reports this read as hung unless `end_call` follows.
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());

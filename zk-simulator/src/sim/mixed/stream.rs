@@ -35,7 +35,7 @@ impl ReportedEvent {
     }
 }
 
-/// The events of one persistent watch.
+/// Checks the sequence of events of one persistent watch.
 #[derive(Debug)]
 pub(super) struct Stream {
     path: String,
@@ -56,7 +56,8 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// The application has read all changes up to `read_zxid`. The watch may report those too.
+    /// Starts checking a watch, which must report all changes after `read_zxid`. Its first event
+    /// may also be for an earlier change, so every position up to there is possible.
     pub(super) fn new(path: &str, is_recursive: bool, read_zxid: Zxid, oracle: &Oracle) -> Self {
         let mut stream = Self {
             path: path.to_owned(),
@@ -150,8 +151,9 @@ impl Stream {
         if !is_in_scope {
             return Err(self.unexpected_event(&event));
         }
-        // An event lacks its zxid if it reports a past change, as when `setWatches` restores a
-        // one-shot watch. All watches of the path get it, and it cannot be matched to a change.
+        // Even 3.9 omits the zxid when it replays a missed event, as for a one-shot watch that
+        // `setWatches` restores. The client passes that event to all watches of the path, including
+        // this one. It is outside of this watch's sequence, so skip it.
         if oracle.events_have_zxids && zxid.is_none() {
             return Ok(());
         }
@@ -204,7 +206,7 @@ impl Stream {
     fn unexpected_event(&self, event: &ReportedEvent) -> Violation {
         let ReportedEvent { kind, path, zxid } = event;
         let expected = self.positions.last().and_then(|next| self.expected.get(*next));
-        let what = format!("the watch on {} tells {kind:?} of {path} at {zxid:?}, due is {expected:?}", self.path);
+        let what = format!("the watch on {} got {kind:?} for {path} at {zxid:?}, expected {expected:?}", self.path);
         Violation::new("events", what)
     }
 
@@ -223,7 +225,7 @@ impl Stream {
             return Ok(());
         }
         let missing = self.positions.last().and_then(|next| self.expected.get(*next));
-        Err(Violation::new("watches", format!("the watch on {} has not told {missing:?}", self.path)))
+        Err(Violation::new("watches", format!("the watch on {} has not reported {missing:?}", self.path)))
     }
 
     /// Returns the index of the first event after a transaction.
@@ -253,9 +255,9 @@ impl Stream {
         if self.is_recursive {
             return path::ancestors(path).any(|above| above == self.path).then(|| (*kind, path.to_string()));
         }
-        let is_list_changed = matches!(kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted)
+        let changes_children = matches!(kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted)
             && path::parent(path) == Some(&self.path);
-        is_list_changed.then(|| (WatchedEventKind::NodeChildrenChanged, self.path.clone()))
+        changes_children.then(|| (WatchedEventKind::NodeChildrenChanged, self.path.clone()))
     }
 }
 
@@ -315,7 +317,7 @@ mod tests {
                 let reported = check_events(&mut incomplete, &rest, &oracle);
                 assert!(
                     reported.is_err() || incomplete.check_reported_up_to(Zxid(5), &oracle).is_err(),
-                    "{is_recursive}: {left_out}"
+                    "the missing event {left_out} was not noticed (recursive: {is_recursive})"
                 );
             }
         }
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_list_during_a_resync_may_be_reported_late_once() {
+    fn one_late_child_event_is_allowed_if_the_watch_missed_a_child_change() {
         // Only the first history changes the children of `/a`, so only it allows a late event.
         for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
             let oracle = Oracle::with_history_before_3_9(history);
@@ -373,7 +375,7 @@ mod tests {
         // This watch reports nothing. That becomes a violation when the resync ends, because the
         // read covers only changes 1 to 3.
         let mut silent = resyncing_stream();
-        assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle), Ok(()), "its owner has not read yet");
+        assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle), Ok(()), "nothing is due during a resync");
         silent.finish_resync(Zxid(3), &oracle);
         assert_eq!(silent.check_reported_up_to(Zxid(5), &oracle).unwrap_err().check, "watches");
 

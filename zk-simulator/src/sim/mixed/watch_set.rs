@@ -1,10 +1,12 @@
 //! The watches of one simulated process, and checks on their events.
 //!
-//! Each watch keeps the state that its owner read when it set the watch. The checks compare that
-//! with the committed history (`Oracle`): every event needs a change, and every change an event.
+//! For each watch, the set stores what the client read when it set the watch. The checks compare
+//! that with the committed history (`Oracle`): each event must stem from a change, and each change
+//! must cause an event.
 //!
-//! `process.oracle` reads that history. `process.count_in` and `process.note` only feed the
-//! coverage counters and the trace.
+//! Several tasks add watches. One task per process, `poll_watches` in the parent module, waits for
+//! their events. `process.count_in` and `process.note` only feed the coverage counters and the
+//! trace.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,20 +19,21 @@ use zk_proto::{
     session::{WatchedEvent, WatchedEventKind},
 };
 
-use super::stream::Stream;
+use super::stream::Stream as EventSequenceChecker;
 use crate::sim::{NodeState, Oracle, Process, Violation, names};
 
-/// The state that the owner of a watch knows.
+/// What the client knows about a watched node.
 #[derive(Debug)]
 pub(super) enum KnownState {
-    /// A node's data, identified by its `mzxid`.
+    /// A one-shot data watch, with the `mzxid` that the client has read.
     Data(Zxid),
-    /// The absence of a node, as of a transaction.
+    /// A one-shot watch on an absent node, with the client's last zxid after `exists` returned. The
+    /// node may have been created between the read and that zxid.
     Missing(Zxid),
-    /// A node's children, identified by its `czxid` and `pzxid`.
+    /// A one-shot child watch, with the `czxid` and the `pzxid` that the client has read.
     Children(Zxid, Zxid),
-    /// All changes, for a persistent watch. The `Stream` checks its sequence of events.
-    Everything(Stream),
+    /// A persistent watch, which must report every change.
+    Everything(EventSequenceChecker),
 }
 
 impl KnownState {
@@ -39,7 +42,7 @@ impl KnownState {
             Self::Data(_) => "data",
             Self::Missing(_) => "exists",
             Self::Children(..) => "children",
-            Self::Everything(stream) if stream.is_recursive() => "recursive",
+            Self::Everything(checker) if checker.is_recursive() => "recursive",
             Self::Everything(_) => "persistent",
         }
     }
@@ -54,13 +57,14 @@ impl KnownState {
         }
     }
 
-    /// Returns whether the owner has no reason to read again. `node` is the committed state.
+    /// Returns whether the client is up to date with `node`, the committed state. With a persistent
+    /// watch, that is assumed unless the client still has to read the node after a `Resync` event.
     fn is_current(&self, node: Option<&NodeState>) -> bool {
         match self {
             Self::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
             Self::Missing(_) => node.is_none(),
             Self::Children(czxid, pzxid) => node.is_some_and(|node| (node.czxid, node.pzxid) == (*czxid, *pzxid)),
-            Self::Everything(stream) => !stream.is_resyncing(),
+            Self::Everything(checker) => !checker.is_resyncing(),
         }
     }
 }
@@ -75,11 +79,11 @@ struct ActiveWatch {
     since: Zxid,
     /// Whether a server had throttled the client's `setWatches` when this watch was set. The client
     /// then restores its older watches later, from an old zxid. That may fire this watch too, for a
-    /// change that its owner already knows.
+    /// change that the client has already read.
     may_fire_for_known_change: bool,
 }
 
-/// A `Resync` event of a persistent watch, after which its owner must read the node again.
+/// A `Resync` event: a persistent watch may have missed changes, so the client must read again.
 #[derive(Clone, Copy)]
 pub(super) struct Resync {
     /// The key of the watch in `WatchSet::active`.
@@ -96,11 +100,11 @@ enum WatchStatus {
 #[derive(Default)]
 pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
-    /// Wakes the task that polls the watches. Without that task, `poll_events` does nothing.
+    /// Wakes the `poll_watches` task. While this is `None`, `poll_events` does nothing.
     pub(super) waker: Option<Waker>,
-    /// The polling task takes these and starts a read for each. Its success calls `finish_resync`.
+    /// `poll_watches` spawns a task for each, which reads the node and then calls `finish_resync`.
     pub(super) pending_resyncs: Vec<Resync>,
-    /// Once this is set, `add` ignores new watches. The polling task reads it, and then ends.
+    /// Once this is set, `add` ignores new watches, and `poll_watches` ends.
     pub(super) is_closed: bool,
     last_id: u64,
 }
@@ -110,7 +114,7 @@ impl WatchSet {
         self.active.len()
     }
 
-    /// Adds a watch, for which the client has asked after transaction `since`.
+    /// Adds a watch. `since` is the last zxid that the client had seen before the request.
     pub(super) fn add(
         &mut self,
         process: &Process,
@@ -141,13 +145,13 @@ impl WatchSet {
         self.active.pop_first().map(|(_, active)| active.watcher)
     }
 
-    /// Asks the polling task to end. It checks the remaining events, and then calls `close`.
+    /// Asks `poll_watches` to end. It checks the remaining events, and then calls `close`.
     pub(super) fn stop_polling(&mut self) {
         self.is_closed = true;
         self.waker.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// Removes all watches, and accepts no more. The polling task calls this as it ends.
+    /// Removes all watches, and accepts no more. `poll_watches` calls this as it ends.
     pub(super) fn close(&mut self) -> Vec<Watcher> {
         self.is_closed = true;
         self.waker = None;
@@ -158,19 +162,18 @@ impl WatchSet {
         std::mem::take(&mut self.active).into_values().map(|active| active.watcher).collect()
     }
 
-    /// Returns the client's path of a watch, and the chroot.
+    /// Returns the chroot of a watch, and its path relative to that chroot.
     pub(super) fn path(&self, watch: u64) -> Option<(Chroot, String)> {
         let active = self.active.get(&watch)?;
         Some((active.root.clone(), active.root.to_client(&active.server_path)?.to_owned()))
     }
 
-    /// Records that the owner of a persistent watch has read again, and knows all changes up to
-    /// `covered`. Ignores the read if the watch has had a newer `Resync` event, which needs a read
-    /// of its own.
-    pub(super) fn finish_resync(&mut self, resync: Resync, covered: Zxid, oracle: &Oracle) {
-        if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&resync.watch) {
-            if stream.resyncs == resync.number {
-                stream.finish_resync(covered, oracle);
+    /// Records that the client has read the node of a persistent watch again, at `read_zxid`.
+    /// Ignores the read if the watch has had a newer `Resync` event, which needs a read of its own.
+    pub(super) fn finish_resync(&mut self, resync: Resync, read_zxid: Zxid, oracle: &Oracle) {
+        if let Some(ActiveWatch { known: KnownState::Everything(checker), .. }) = self.active.get_mut(&resync.watch) {
+            if checker.resyncs == resync.number {
+                checker.finish_resync(read_zxid, oracle);
             }
         }
     }
@@ -207,7 +210,8 @@ impl WatchSet {
         Ok(())
     }
 
-    /// Checks that every watch on an older state has fired before a read shows a newer one.
+    /// Checks ZooKeeper's ordering guarantee for a read that has returned `stat`: the event for a
+    /// change must arrive before any reply that shows the change.
     ///
     /// Call `poll_events` first. It removes the one-shot watches that have fired, so any that is
     /// still in `active` has not fired.
@@ -218,13 +222,12 @@ impl WatchSet {
         oracle: &Oracle,
     ) -> Result<(), Violation> {
         for active in self.active.values_mut() {
-            if let KnownState::Everything(stream) = &mut active.known {
-                if stream.watches_path(path) {
-                    stream.check_reported_up_to(stat.mzxid, oracle)?;
+            if let KnownState::Everything(checker) = &mut active.known {
+                if checker.watches_path(path) {
+                    checker.check_reported_up_to(stat.mzxid, oracle)?;
                 }
             } else if active.server_path == path && active.known.is_older_than(stat) {
-                let what =
-                    format!("{path} is shown as {stat:?}, and a watch that knows {:?} did not tell", active.known);
+                let what = format!("a read of {path} returned {stat:?} before the watch for {:?} fired", active.known);
                 return Err(Violation::new("watch order", what));
             }
         }
@@ -236,13 +239,15 @@ impl WatchSet {
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
         for active in self.active.values_mut() {
-            if let KnownState::Everything(stream) = &mut active.known {
-                stream.check_reported_up_to(oracle.last(), oracle)?;
+            if let KnownState::Everything(checker) = &mut active.known {
+                checker.check_reported_up_to(oracle.last(), oracle)?;
             }
             let node = oracle.node(&active.server_path);
             if !active.known.is_current(node) {
-                let what =
-                    format!("the watch on {} knows {:?}, and does not tell {node:?}", active.server_path, active.known);
+                let what = format!(
+                    "the watch on {} missed a change: the client knows {:?}, but the node is {node:?}",
+                    active.server_path, active.known
+                );
                 return Err(Violation::new("watches", what));
             }
         }
@@ -274,23 +279,23 @@ impl ActiveWatch {
             process.note(|| format!("hears {:?} of {}", event.kind, event.path));
             process.oracle(|oracle| self.check_event(&event, oracle))?;
             // A one-shot watch ends with its first event.
-            let KnownState::Everything(stream) = &self.known else { return Ok(WatchStatus::Ended) };
+            let KnownState::Everything(checker) = &self.known else { return Ok(WatchStatus::Ended) };
             if event.kind == WatchedEventKind::Resync {
-                on_resync(stream.resyncs);
+                on_resync(checker.resyncs);
             }
         }
     }
 
-    /// Checks that the watch has not outlived its session. The exception is a local session of a
-    /// read-only server, which is not in the history: the next session takes over its watches. In
-    /// that case, this updates `self.session`.
+    /// Checks that the watch has not outlived its session. Only a watch from a read-only server's
+    /// local session may do so, and is then reassigned to `current_session`.
     fn check_session(&mut self, process: &Process, current_session: Option<SessionId>) -> Result<(), Violation> {
         if current_session.is_none() || self.session == current_session {
             return Ok(());
         }
-        let is_in_history = |session| process.oracle(|oracle| oracle.session(session).is_some());
-        if self.session.is_some_and(is_in_history) {
-            let what = format!("the watch on {} of an old session is not told that this is over", self.server_path);
+        // Local sessions do not appear in the history.
+        let is_global_session = |session| process.oracle(|oracle| oracle.session(session).is_some());
+        if self.session.is_some_and(is_global_session) {
+            let what = format!("the watch on {} is still active after its session has ended", self.server_path);
             return Err(Violation::new("watches", what));
         }
         self.session = current_session;
@@ -300,7 +305,7 @@ impl ActiveWatch {
     /// Returns whether the watch needs the events of a node.
     fn depends_on(&self, path: &str) -> bool {
         match &self.known {
-            KnownState::Everything(stream) => stream.watches_path(path),
+            KnownState::Everything(checker) => checker.watches_path(path),
             KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.server_path,
         }
     }
@@ -308,26 +313,26 @@ impl ActiveWatch {
     fn check_event(&mut self, event: &WatchedEvent, oracle: &Oracle) -> Result<(), Violation> {
         let path = self.root.to_server(event.path.as_str()).into_owned();
         let violation = |what: String| Err(Violation::new("events", what));
-        if let KnownState::Everything(stream) = &mut self.known {
+        if let KnownState::Everything(checker) = &mut self.known {
             if event.kind == WatchedEventKind::Resync {
-                stream.begin_resync();
+                checker.begin_resync();
                 return if path == self.server_path {
                     Ok(())
                 } else {
-                    violation(format!("{path} is to be read again, not {}", self.server_path))
+                    violation(format!("the watch on {} got a Resync event for another path, {path}", self.server_path))
                 };
             }
-            return stream.check_event(event.kind, &path, event.zxid, oracle);
+            return checker.check_event(event.kind, &path, event.zxid, oracle);
         }
         if path != self.server_path {
-            return violation(format!("the watch on {} tells of {path}", self.server_path));
+            return violation(format!("the watch on {} got an event for another path, {path}", self.server_path));
         }
         // An event that the server sends while it restores watches has no zxid.
         let is_allowed_repeat = self.may_fire_for_known_change && event.zxid.is_none();
         if self.history_explains(event.kind, oracle) || is_allowed_repeat {
             return Ok(());
         }
-        violation(format!("the watch on {} knows {:?} and tells {:?}", self.server_path, self.known, event.kind))
+        violation(format!("the watch on {path} got {:?}, but no change after {:?} explains it", event.kind, self.known))
     }
 
     /// Returns whether the history has a change that explains the event of a one-shot watch.
@@ -343,9 +348,8 @@ impl ActiveWatch {
             (KnownState::Children(_, pzxid), NodeChildrenChanged | NodeDeleted) => {
                 states_since(*pzxid).iter().any(|state| state.is_none_or(|state| state.pzxid > *pzxid))
             }
-            // A missing node has no `Stat`, so the stored zxid is the client's last one after the
-            // call. That may already be past the change that fired the watch. So this check is
-            // weaker than the others: the node must have existed at some time.
+            // The create that fired the watch may be older than the zxid in `Missing`. So this only
+            // checks that the node has existed at some time.
             (KnownState::Missing(_), NodeCreated) => states_since(Zxid(0)).iter().any(Option::is_some),
             _ => false,
         }

@@ -6,7 +6,8 @@
 //!
 //! A slow server is modelled as a delay in the network: a request arrives only when the server
 //! would have processed it, and a write only when the disk would have committed it. Reply bytes
-//! that have not reached the client count as *held* in the server's memory. Load tests limit them.
+//! that have not reached the client count as *held* in the server's memory. Load tests check that
+//! they stay below a limit.
 
 use std::time::Duration;
 

@@ -28,14 +28,14 @@ pub(crate) struct Connection {
     pub(crate) endpoint: Option<Endpoint>,
     pub(crate) to_server: Pipe,
     pub(crate) to_client: Pipe,
-    /// Whether the process has it open still.
+    /// Whether the client's side is still open.
     pub(crate) is_open_at_client: bool,
     /// Bytes that the server was offered and has not taken.
     pub(crate) unconsumed_input: BytesMut,
     pub(super) latency: Duration,
     /// How much of its bandwidth is in use.
     pub(super) usage: Usage,
-    /// The most bytes that a read takes. A write takes up to four times as many.
+    /// Limits the size of each read (see `piece_limit`). The limit for writes is four times this.
     pub(super) chunk_size: usize,
     /// Whether to cut it when the next bytes have reached the server.
     pub(crate) cuts_after_request: bool,
@@ -125,8 +125,8 @@ impl Net {
             self.event_queue.add(at, SimEvent::ArriveAtServer(id));
         }
         let process = connection.process;
-        // The fault that stalls a server needs to know whether the client has given up on a
-        // handshake that the server still holds.
+        // The client closes first. `server_stall.rs` uses this record to detect that a client has
+        // given up on its handshake with a stalled server.
         if connection.to_client.closed.is_none() {
             if let Some(endpoint) = connection.endpoint {
                 self.last_abandoned.insert(process, endpoint);
@@ -208,8 +208,8 @@ impl Net {
         has_arrived
     }
 
-    /// Breaks a connection. Each side notices somewhat later. It still gets a random part of the
-    /// bytes in transit before a `Fin`, but none before a `Reset`.
+    /// Breaks a connection. Each side notices somewhat later. With `Fin`, a random prefix of the
+    /// bytes in transit still arrives. With `Reset`, all of them are lost.
     pub(crate) fn cut(&mut self, id: u32, close: Close) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let mut draw_delivered = |pipe: &Pipe| match close {
@@ -306,8 +306,8 @@ fn without_first_reply(bytes: &Bytes) -> Option<Bytes> {
 
 /// Returns how many of the `waiting` bytes one read or write may take.
 ///
-/// `chunk_size` applies only to the last 16 KiB that wait. Moving a whole megabyte in tiny pieces
-/// would only slow the run down.
+/// This is normally `chunk_size`. But moving a megabyte in tiny pieces would slow the run down, so
+/// one piece may always take everything except the last 16 KiB.
 fn piece_limit(chunk_size: usize, waiting: usize) -> usize {
     const TINY_PIECES_BYTES: usize = 16 << 10;
     chunk_size.max(waiting.saturating_sub(TINY_PIECES_BYTES))

@@ -87,8 +87,7 @@ pub(crate) enum FaultStep {
     ResetConnection(u32),
     /// This connection starts to lose all bytes to the server.
     BlackHoleToServer(u32),
-    /// A stalled server resumes. It forwards to the leader what it has held back of one session: a
-    /// write, and a handshake that moves the session back to this server.
+    /// A stalled server resumes, and forwards its delayed write and handshake to the leader.
     EndServerStall,
     /// Ends DNS faults, dial faults and high latency.
     RestoreNetwork,
@@ -155,13 +154,13 @@ pub(crate) struct Net {
     pub(crate) send_buffer: usize,
     /// How busy each server is, by its index.
     servers: BTreeMap<usize, Resource>,
-    /// Since when a server with a quorum has served clients.
+    /// Since when a server with a quorum has been serving clients, or `None` while none is.
     pub(crate) available_since: Option<Instant>,
     unreachable_until: UnreachableUntil,
     pub(crate) connections: BTreeMap<u32, Connection>,
     /// The id of each connection, by its server's side.
     pub(crate) by_endpoint: BTreeMap<Endpoint, u32>,
-    /// The last connection that each process has closed before its server did.
+    /// For each process, the server's end of the last connection that the client closed first.
     pub(crate) last_abandoned: BTreeMap<u32, Endpoint>,
     rng: Rng,
     dials: BTreeMap<u32, Dial>,

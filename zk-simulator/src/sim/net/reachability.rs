@@ -38,8 +38,8 @@ impl Net {
     /// Ends DNS faults, dial faults and high latency.
     pub(crate) fn restore_network(&mut self) {
         if self.conditions.is_degraded() {
-            // A connection attempt that began in the slow network stays slow. It takes up to two
-            // round trips, or four latencies: one for the dial, and one for the handshake.
+            // A connection attempt that began in the slow network stays slow. The dial and the
+            // handshake take up to one round trip each, which makes four one-way latencies.
             let (_, max_latency) = self.conditions.latency;
             let connected_at = self.now + max_latency * 4;
             self.unreachable_until.all_processes = self.unreachable_until.all_processes.max(connected_at);

@@ -154,8 +154,8 @@ struct BarrierScript {
 impl Script for BarrierScript {
     /// The name under which violations are reported.
     const CHECK: &'static str = "barrier";
-    // A late write is one that a stalled server commits after later requests of its session. It
-    // takes many stalls to delay one of the writes that matter to a barrier.
+    // A late write is one that a stalled server commits after later requests of its session. Few
+    // stalls hit a write that matters to a barrier, so this workload needs frequent stalls.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
@@ -188,7 +188,9 @@ impl Script for BarrierScript {
         for (room, RoomSpec { path, required }) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
             for opening in &room.openings[room.checked_openings..] {
                 let present = room.members.values().filter(|member| member.is_present(*opening)).count();
-                ensure(present >= required, Self::CHECK, || format!("{path} is opened for {present} of {required}"))?;
+                ensure(present >= required, Self::CHECK, || {
+                    format!("{path} opened with {present} members, but requires {required}")
+                })?;
             }
             room.checked_openings = room.openings.len();
         }
@@ -203,8 +205,12 @@ impl Script for BarrierScript {
         for RoomSpec { path: room, required } in ROOMS {
             let members = oracle.children(room).filter(|path| !path.ends_with("/ready")).count();
             let waiting = self.entering.all().iter().filter(|entering| entering.value == room).count();
-            ensure(members == waiting, "clean-up", || format!("{room} has {members} members although {waiting} wait"))?;
-            ensure(waiting < required, "liveness", || format!("{waiting} wait at {room} for {required}"))?;
+            ensure(members == waiting, "clean-up", || {
+                format!("{room} has {members} member nodes, but {waiting} waiting clients")
+            })?;
+            ensure(waiting < required, "liveness", || {
+                format!("{waiting} clients still wait at {room}, although {required} suffice to open it")
+            })?;
         }
         Ok(())
     }
@@ -216,7 +222,7 @@ enum EnterOutcome {
     TimedOut,
     Failed(Error),
     Cancelled,
-    /// The call was still waiting at `Phase::Leaving`.
+    /// The call was still waiting when the run began to shut down (`Phase::Leaving`).
     RunEnded,
 }
 
@@ -302,8 +308,9 @@ impl Worker<BarrierScript> {
         let open_states = self.oracle(|oracle| open_states_since(oracle, path, zxid_before));
         let is_admitted = member.is_some_and(|member| member.is_admitted);
         let was_open = !open_states.is_empty();
-        // The message stands for both failures: not admitted, or never open.
-        self.require(is_admitted && was_open, || format!("{own_node} has entered an empty room before its time"));
+        self.require(is_admitted && was_open, || {
+            format!("{own_node} entered too early (admitted: {is_admitted}, room was open: {was_open})")
+        });
 
         // The rest only counts which case the run has covered.
         let arrived_after = |opening: Zxid| member.is_some_and(|member| member.since >= opening);
@@ -319,7 +326,7 @@ impl Worker<BarrierScript> {
     /// timeout.
     fn check_withdrawn(&self, room_index: usize, session: Option<SessionId>, zxid_before: Zxid) {
         self.count("withdrew");
-        // The end of a session deletes the node even if the room has opened, so there is no check.
+        // Skip a session that has ended: it loses its member node even if the room has opened.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
         let room = &self.shared.rooms.borrow()[room_index];
         // There is no guard to name the member's node. So look for the nodes that this session has
@@ -331,14 +338,14 @@ impl Worker<BarrierScript> {
             }
             if let Some(opening) = room.openings.iter().find(|at| member.is_present(**at)) {
                 self.report_violation(format!(
-                    "{path} has withdrawn although it was there when {opening} opened the room"
+                    "{path} timed out, although it was present when transaction {opening} opened the room"
                 ));
             }
         }
     }
 
     async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own_node: &str) {
-        // The run fails if this guard still exists when clients have had time to finish.
+        // The run reports a hang if this function has not returned by the final check.
         let _hang_guard = self.detect_hang(format!("to leave as {own_node}"));
         match self.below(6) {
             0 => {
@@ -350,11 +357,11 @@ impl Worker<BarrierScript> {
                 self.count_if(was_cancelled, "gave up leaving");
             }
             _ => {
-                // True if `leave` has succeeded. `room` is the subtree in which an injected quota
-                // or ACL may explain an error, and `"left"` is the counter for a success.
-                if self.call_and_count(&[room], "left", guard.leave()).await {
+                // An injected quota or ACL on `room` may make the call fail.
+                let has_left = self.call_and_count(&[room], "left", guard.leave()).await;
+                if has_left {
                     self.require(!self.committed_tree_has(own_node), || {
-                        format!("{own_node} has left and is still there")
+                        format!("{own_node} still exists after `leave` has succeeded")
                     });
                 }
             }

@@ -29,16 +29,16 @@ const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
-    /// Whether a `set` has begun, and neither it nor a later call has succeeded. Any create by this
-    /// client is allowed meanwhile.
+    /// True from the start of a `set` until a `set` or `remove` succeeds, so it stays true after a
+    /// cancelled or failed `set`. While it is true, any create by this client is allowed.
     has_unresolved_set: Cell<bool>,
     /// The session that may create the barrier once more, by a late write.
     late_write_session: Cell<Option<SessionId>>,
 }
 
 impl Setter {
-    /// Returns whether `session` is allowed a late write. No session is allowed one afterwards.
-    fn use_late_write(&self, session: Option<SessionId>) -> bool {
+    /// Uses up the allowance for one late write. Returns whether it belonged to `session`.
+    fn take_late_write_allowance(&self, session: Option<SessionId>) -> bool {
         self.late_write_session.take() == session
     }
 }
@@ -51,9 +51,9 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
     // Only a barrier that a setter's current session has created can be attributed and checked.
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
-    let is_allowed_late_write = oracle.is_late_write(*zxid) && setter.use_late_write(session);
+    let is_allowed_late_write = oracle.is_late_write(*zxid) && setter.take_late_write_allowance(session);
     ensure(setter.has_unresolved_set.get() || is_allowed_late_write, BarrierScript::CHECK, || {
-        format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.process_number())
+        format!("client P{} created {path} at {zxid} without an unresolved `set`", setter.task.process_number())
     })
 }
 
@@ -62,7 +62,7 @@ impl Worker<BarrierScript> {
         Barrier::new(&self.client, path).expect("the path is valid")
     }
 
-    /// Sets and removes barriers, and writes to them, which must not let a waiter pass.
+    /// Sets and removes barriers. Also changes their data, which must not release a waiter.
     pub(super) async fn set_and_remove_barriers(self) {
         // All processes share `shared.setters`. It lists these entries until they are dropped.
         let setters = BARRIERS.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
@@ -102,7 +102,7 @@ impl Worker<BarrierScript> {
         // `checked_call` returns `None` on an error. The error also fails the run, unless the
         // client has ended, or an injected quota or ACL at or below the barrier's path explains it.
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
-        // The outer `None` means cancelled, and the inner one failed.
+        // `None` means that the call was cancelled, and `Some(None)` that it has failed.
         let is_set = outcome.flatten().is_some();
         setter.has_unresolved_set.set(!is_set);
         // A server may still hold the create of an earlier `set`, or of this one.
@@ -121,7 +121,7 @@ impl Worker<BarrierScript> {
         }
     }
 
-    /// Removes a barrier, and checks that the call deletes it, and at most once.
+    /// Removes a barrier. Checks that the old node is gone, and that at most one node was deleted.
     async fn remove(&self, setter: &Setter, barrier: &Barrier) {
         let zxid_before = self.last_committed();
         let session = self.client.session();
@@ -158,7 +158,7 @@ impl Worker<BarrierScript> {
                 self.count("gave up waiting");
                 continue;
             };
-            // `None` means an error, which `check_result` judges as `checked_call` does.
+            // `check_result` returns `None` for an error, and fails the run if it is unexpected.
             if self.check_result(&scope, passed).is_none() {
                 return;
             }

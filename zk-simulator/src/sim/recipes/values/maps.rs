@@ -28,7 +28,9 @@ const KEYS: [&str; 3] = ["a", "a/b", "c"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 60;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them. "seen"
+// counts views, "seeded" is `set_if_missing`, "spoilt" is a write of invalid data, and "dropped" is
+// a cancelled write. "newest at rest" means that a view has caught up after the last fault.
 workload! {
     /// Shared maps.
     pub struct Maps;
@@ -98,7 +100,7 @@ impl Worker<Maps> {
                 (Some(old), Some(new)) if old.set_by == new.set_by => {}
                 (old, Some(new)) => {
                     self.count_if(new.is_rejected && new.value.is_none(), "seen rejected, without a value");
-                    // Compares it with the data committed at `set_by`, which must not decrease.
+                    // `new` must match the committed data, and must not be older than `old`.
                     self.check_viewed_value(&format!("{MAP}/{key}"), old, new);
                 }
                 (Some(_), None) => self.count(counter::ENTRY_LEFT_VIEW),
@@ -128,14 +130,15 @@ impl Worker<Maps> {
                     self.count_if(is_cancelled, "dropped");
                 }
                 5 | 6 => {
-                    // A node with children is emptied instead of deleted, and then has a `Stat`.
+                    // `remove` cannot delete a node with children. It clears the node's data
+                    // instead, and only then returns a `Stat`.
                     let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
                     self.count_if(emptied.is_some(), "removed, with another below it");
                 }
                 _ => self.compare_and_set(&scope, &map, key, new).await,
             }
         };
-        // Writes, with random pauses, until the faults end or the client does.
+        // Writes, with random pauses, until fault injection stops or the client has ended.
         self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
     }
 
@@ -152,7 +155,9 @@ impl Worker<Maps> {
         let path = format!("{MAP}/{key}");
         let expected = view.entry(key).map(MapEntry::set_by);
         let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, &path, zxid, expected));
-        self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
+        self.require(is_valid, || {
+            format!("compare-and-set of {key} succeeded at {zxid}, but its mzxid was not {expected:?}")
+        });
     }
 
     /// Changes an entry without the recipe, as other programs may: empties, deletes, recreates or

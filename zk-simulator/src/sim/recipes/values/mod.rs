@@ -77,27 +77,27 @@ impl Task {
     /// Checks a view against the committed history and the previous view.
     ///
     /// The node must have existed at the view's zxid. If its data was valid then, the view must
-    /// show that value. If it was `INVALID_DATA` ("nonsense"), the view must report a rejection.
-    /// `previous` is `None` if the previous view did not show the node.
+    /// show that value. If it was `INVALID_DATA`, the view must report a rejection. `previous` is
+    /// `None` if the previous view did not show the node.
     fn check_viewed_value(&self, path: &str, previous: Option<Seen>, seen: Seen) {
-        // The message has the problem, then this view, then the previous one.
-        let report = |problem: &str| self.report_violation(format!("{path}: {problem}: {seen:?} behind {previous:?}"));
+        let report =
+            |problem: &str| self.report_violation(format!("{path}: {problem}: now {seen:?}, previously {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
         if data.is_none() {
-            report("a node that was not there");
+            report("the view shows a node that did not exist at its zxid");
         }
         let is_invalid = data.as_deref() == Some(INVALID_DATA);
         if seen.is_rejected != is_invalid {
-            report("nonsense, and only that, is to be rejected");
+            report("the view rejects valid data, or accepts invalid data");
         }
         // Reads never go backwards, even across sessions.
         if previous.is_some_and(|previous| seen.set_by < previous.set_by) {
-            report("an older value");
+            report("the view is older than the previous one");
         }
         if !seen.is_rejected {
             self.count("seen");
             if seen.value.map(|value| Decimal.write(&value)) != data {
-                report("a value that was not there");
+                report("the view's value differs from the committed data");
             }
         } else if seen.value.is_some() {
             // The older value need not be `previous.value`: a subscriber can skip views.
@@ -105,14 +105,14 @@ impl Task {
         } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view has rejected the data and shows no value, although the previous view had
             // one. It may forget its last valid value only if the node was absent or empty since.
-            let was_absent = self.oracle(|oracle| {
+            let was_absent_or_empty = self.oracle(|oracle| {
                 // `states` lists a node's states between two zxids, with `None` where it was
                 // absent.
                 let states_between = oracle.states(path, previous.set_by, seen.set_by);
                 states_between.into_iter().any(|node| !node.is_some_and(has_value))
             });
-            if !was_absent {
-                report("an older value that was lost");
+            if !was_absent_or_empty {
+                report("the view lost its last valid value when it rejected new data");
             }
         }
     }

@@ -89,7 +89,9 @@ impl Worker<Values> {
             self.check_viewed_value(path, Seen::of_value(previous), existing_node);
         } else {
             self.count("seen absent");
-            self.require(view.value().is_none() && view.rejected().is_none(), || format!("{path} is absent: {view:?}"));
+            self.require(view.value().is_none() && view.rejected().is_none(), || {
+                format!("the view shows {path} as absent, but has a value or a rejection: {view:?}")
+            });
         }
     }
 
@@ -131,11 +133,13 @@ impl Worker<Values> {
                     let Some(zxid) = self.count_compare_and_set(&scope, outcome) else { return };
                     // The write succeeded, so it must have replaced the state in `view`.
                     let is_valid = self.oracle(|oracle| was_swap_valid(oracle, path, zxid, view.set_by()));
-                    self.require(is_valid, || format!("{zxid} has set {path}, which was not {view:?}"));
+                    self.require(is_valid, || {
+                        format!("compare-and-set of {path} succeeded at {zxid} with the outdated {view:?}")
+                    });
                 }
             }
         };
-        // Writes, with random pauses, until the faults end or the client does.
+        // Writes, with random pauses, until fault injection stops or the client has ended.
         self.repeat_then_idle(Pause { max_ms: 800 }, write_once).await;
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! Suppose that worker A has claimed an item. Worker B may get it only once that claim is gone, for
 //! example because A's session has expired, or a simulated operator has deleted the claim. After A
-//! has acknowledged the item, B must not get it, except in two known races.
+//! has acknowledged the item, B must not get it, except in the two races that
+//! `check_not_acked_before` describes.
 //!
 //! `fail` and `ensure` report violations. `count` only records that a run has reached a case.
 
@@ -35,14 +36,14 @@ impl Worker<WorkScript> {
             .into_iter()
             .find(|(entry, created)| *created < item.id() && has_same_priority(entry));
         if let Some((skipped, _)) = skipped {
-            self.fail("order", format!("{} is delivered while {skipped} is free", item.path()));
+            self.fail("order", format!("{} was delivered before the older, unclaimed {skipped}", item.path()));
         }
     }
 
     /// Checks that a take which returned nothing has not overlooked an unclaimed item.
     pub(super) fn check_nothing_was_free(&self, paths: &QueuePaths, zxid_before_take: Zxid) {
         if let Some((free, _)) = self.entries_unclaimed_since(paths, zxid_before_take).first() {
-            self.fail("gives up", format!("nothing is found, although {free} was free all the time"));
+            self.fail("gives up", format!("a take found no item, although {free} was unclaimed throughout"));
         }
     }
 
@@ -81,8 +82,8 @@ impl Worker<WorkScript> {
         self.record_delivered_item(paths, delivery.item());
     }
 
-    /// Returns whether the worker tried several claims at once. Each such transaction also creates
-    /// the same `marker-` node, so that only one succeeds.
+    /// Returns whether `claim` comes from a batch, in which a worker sends one transaction for each
+    /// of several entries. All of them also create the same `marker-` node, so only one succeeds.
     fn was_claimed_in_batch(&self, claim: &str) -> bool {
         self.oracle(|oracle| {
             let transaction = oracle.node(claim).and_then(|node| oracle.transaction(node.czxid));
@@ -108,7 +109,7 @@ impl Worker<WorkScript> {
         // the new entry, but delivers the old item.
         let is_new_entry = counts_claims && self.committed_czxid(entry).is_some_and(|id| id != delivery.item().id());
         if is_acked && !former_holder_can_ack && !is_new_entry {
-            self.fail("delivered again", format!("{entry} was acked"));
+            self.fail("delivered again", format!("{entry} was delivered after it had been acknowledged"));
         }
     }
 
@@ -128,7 +129,8 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Marks an item as delivered. It must have been put into this queue, and with this key if any.
+    /// Marks an item as delivered. Checks that a producer has put it into this queue and, in an
+    /// `IdQueue`, that it still has the producer's key.
     fn record_delivered_item(&self, paths: &QueuePaths, item: &Item) {
         let mut ledger = self.shared.ledger.borrow_mut();
         let entry = item.path();
@@ -149,7 +151,7 @@ impl Worker<WorkScript> {
     pub(super) fn check_acked(&self, entry: String, czxid: Zxid) {
         self.count("acked");
         self.ensure(self.committed_czxid(&entry) != Some(czxid), "acked", || {
-            format!("{entry} was acked, and is there")
+            format!("{entry} still exists after it was acknowledged")
         });
         self.shared.ledger.borrow_mut().acked.insert((entry, czxid));
     }
@@ -158,7 +160,8 @@ impl Worker<WorkScript> {
     /// operator interfered. A failure is possible even after the faults have stopped, because the
     /// session may have ended earlier without the client knowing.
     ///
-    /// `settled` is any result but `Done`. `czxid` is that of `entry`. `session` made the claim.
+    /// `settled` is the result of the ack, other than `Done`. `czxid` is the zxid that created
+    /// `entry`, and `session` is the session that created `claim`.
     pub(super) fn check_failed_ack(
         &self,
         settled: &Settled,
@@ -182,19 +185,20 @@ impl Worker<WorkScript> {
             Settled::Gone => {
                 ("acked, but gone", has_session_ended || operator_deleted(claim) || operator_deleted(entry))
             }
-            other => return self.fail("settled", format!("{other:?}")),
+            other => return self.fail("settled", format!("unexpected result of an ack: {other:?}")),
         };
         self.count(counter);
         self.ensure(is_allowed, "refused", || {
-            format!("{entry}: {settled:?}, with {claim} in hand and {session} alive")
+            format!("the ack of {entry} returned {settled:?} without cause: {session}, which created {claim}, is alive")
         });
     }
 }
 
-/// Returns the length of the name prefix that entries of one priority share. A native name is
-/// `e-<priority>-<GUID>-<sequence>`. In other layouts, only the sequence number follows the prefix.
+/// Returns the length of the name prefix that entries of one priority share. The client's own
+/// (native) layout uses `e-<priority>-<GUID>-<sequence>`. In Curator's and kazoo's layouts, only
+/// the sequence number follows the prefix.
 fn priority_prefix_len(name: &str) -> usize {
-    // Every priority has nine characters: a sign digit and eight hex digits. This sample is 5.
+    // Every priority has nine characters: a sign digit and eight hex digits. Here it is 5.
     const NATIVE_PREFIX_LEN: usize = "e-100000005-".len();
     if name.starts_with("e-") { NATIVE_PREFIX_LEN } else { name.len() - SEQUENCE_DIGITS }
 }

@@ -87,12 +87,14 @@ impl Ledger {
             // The count includes the claim of the worker that diverts the item.
             let allowed_claims = i64::from(max_claims.unwrap_or(0));
             let has_too_many_claims = claims.is_some_and(|claims| i64::from(claims) > allowed_claims);
-            ensure(has_too_many_claims, "diverted", || format!("{} is there after {claims:?} claims", change.path))?;
+            ensure(has_too_many_claims, "diverted", || {
+                format!("{} became a dead letter after only {claims:?} claims", change.path)
+            })?;
         } else if is_entry && moved_from.is_none() {
             // A new entry is a put, unless it replaces an old entry, as in a requeue.
             item.times_put += 1;
             ensure(item.times_put <= 1 || item.may_duplicate, "put twice", || {
-                format!("{} has been put before", change.path)
+                format!("{} duplicates an item that was already put", change.path)
             })?;
         }
         Ok(())
@@ -122,12 +124,12 @@ impl Ledger {
         let may_be_operator = self.operator_deletes.contains(&*change.path);
         let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;
         ensure(is_valid, "without a claim", || {
-            format!("{} deletes {}, claimed by {owner:?}", transaction.session, change.path)
+            format!("session {} deleted {}, but the claim's owner is {owner:?}", transaction.session, change.path)
         })
     }
 
-    /// Checks that no item is lost, that no client waits in vain, and that no claim is left.
-    /// Runs once, after the faults have ended and the clients have had time to finish.
+    /// Checks that no item is lost, that no take misses an item, and that no claim is left. Runs
+    /// once, after the faults have ended and the clients have had time to finish.
     pub(super) fn check_at_rest(&self, script: &WorkScript, oracle: &Oracle) -> Result<(), Violation> {
         for paths in &script.paths {
             let queue = paths.queue;
@@ -137,13 +139,15 @@ impl Ledger {
             // A take's `value` is the path of its queue.
             let waiting_take = script.processes.waiting_takes.all().into_iter().find(|take| take.value == queue);
             if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
-                return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
+                return Err(
+                    take.violation("liveness", format!("still waits at {queue}, although {path} holds item {text}"))
+                );
             }
             // `FOREIGN_CHILD` is not a claim: the workload plants it to test that the recipe
             // ignores it.
             let claims = oracle.children(&paths.claims).filter(|claim| path::name(claim) != FOREIGN_CHILD);
             // At rest, no worker is processing an item, so any remaining claim has leaked.
-            check_none_left(claims, "no client works")?;
+            check_none_left(claims, "no worker is processing an item")?;
             for (text, item) in self.items.iter().filter(|(_, item)| item.queue == queue) {
                 let is_removed = item.key.is_some_and(|key| self.removed_keys.contains(key));
                 let is_accounted_for =
@@ -151,8 +155,9 @@ impl Ledger {
                 ensure(item.times_put == 0 || is_accounted_for, "lost", || {
                     format!("{text} was put, but never delivered")
                 })?;
-                // A successful put must have created an entry. One that certainly failed must not,
-                // unless it `may_duplicate`.
+                // A successful put must have created an entry, and a put that certainly failed must
+                // not have. With `may_duplicate`, a retry can fail after an earlier attempt has
+                // created one.
                 check_put(text, item.outcome.as_ref(), item.may_duplicate, item.times_put)?;
             }
         }

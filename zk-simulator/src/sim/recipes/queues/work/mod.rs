@@ -45,6 +45,9 @@ const LAYOUTS: [WorkLayout; 4] =
 
 const IDS: [&str; 2] = ["one", "two"];
 
+/// The data of an item that the ledger does not track.
+const FILLER_ITEM: &str = "besides";
+
 /// Work queues, which deliver items at least once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkQueues;
@@ -85,6 +88,7 @@ impl Workload for WorkQueues {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
+        // In half of the runs, an item becomes a dead letter if it is claimed more than twice.
         let max_claims = rng.once_in(2).then_some(2);
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
@@ -178,8 +182,8 @@ impl Script for WorkScript {
     }
 }
 
-/// A queue of either kind. The macros `with_queue!` and `map_queue!` take the list of its variants,
-/// and apply one expression to the `inner` queue. `map_queue!` wraps the result again.
+/// A queue of either kind. `with_queue!(queue, Plain | Ids, inner => expr)` expands to a `match`
+/// that evaluates `expr` for either variant. `map_queue!` also wraps the result in that variant.
 #[derive(Clone)]
 enum AnyQueue {
     Plain(WorkQueue),
@@ -213,8 +217,8 @@ impl Worker<WorkScript> {
 
     async fn put_once(&self, queue_index: usize, queue: &AnyQueue) {
         let mut queue = queue.clone();
-        let resolves_lost_reply = self.once_in(3);
-        if resolves_lost_reply {
+        if self.once_in(3) {
+            // With `exact`, a put finds out after a lost reply whether it was applied.
             queue = map_queue!(queue, Plain | Ids, inner => inner.exact());
         }
         let may_duplicate = self.once_in(5);
@@ -224,7 +228,7 @@ impl Worker<WorkScript> {
         }
         let (texts, outcome) = self.put_new_items(&self.shared.paths[queue_index], &queue, may_duplicate).await;
         for text in texts {
-            // A filler item (see `put_new_items`) has no record.
+            // `FILLER_ITEM` has no record.
             if let Some(item) = self.shared.ledger.borrow_mut().items.get_mut(&text) {
                 item.outcome.clone_from(&outcome);
             }
@@ -254,11 +258,11 @@ impl Worker<WorkScript> {
                 (vec![text], outcome)
             }
             AnyQueue::Plain(queue) if self.once_in(4) => {
-                // Curator's layouts, which have no `entries` node, write both items into one entry.
-                // The ledger tracks one item per entry, so the second is only a filler.
-                let shares_entry = !paths.entries.ends_with("/entries");
+                // In Curator's layouts, `put_all` writes both items into one entry. The ledger
+                // tracks one item per entry, so the second item is then an untracked filler.
+                let is_curator_layout = !paths.entries.ends_with("/entries");
                 let first = add_item(None);
-                let second = if shares_entry { "besides".to_owned() } else { add_item(None) };
+                let second = if is_curator_layout { FILLER_ITEM.to_owned() } else { add_item(None) };
                 let outcome = self
                     .run_put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), max_polls)
                     .await;
@@ -283,8 +287,7 @@ impl Worker<WorkScript> {
         let queue = if is_ordered { queue } else { map_queue!(queue, Plain | Ids, inner => inner.among(3)) };
         while self.should_keep_taking() {
             let was_delivered = self.take_and_process(paths, &queue, is_ordered).await;
-            // If the client has ended while it worked on the item, skip the rest of this round. In
-            // all other cases, `should_keep_taking` notices the end before the next take.
+            // The client may have ended during the work on the item.
             if was_delivered && self.has_client_ended() {
                 break;
             }
@@ -316,12 +319,12 @@ impl Worker<WorkScript> {
                 Attempt::Cancel(_) | Attempt::Wait => inner.take().await.map(Some),
             })
         };
-        // The scope lets `check_error` find the refusals that were injected into this call.
+        // `check_error` accepts an error that an injected quota or ACL has caused in this scope.
         let scope = self.call_scope(&[paths.queue]);
-        let ignore_polls = || {};
+        let on_poll = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
         // guarantees that only within one session.
-        match self.shared.processes.run_take(self, paths.queue, attempt, call, ignore_polls).await {
+        match self.shared.processes.run_take(self, paths.queue, attempt, call, on_poll).await {
             Ok(TakeOutcome::Got(delivery)) => {
                 let is_same_session = session == Some(delivery.session());
                 if is_ordered && is_same_session {
@@ -358,7 +361,7 @@ impl Worker<WorkScript> {
         }
     }
 
-    /// Works on an item for a while, or until its claim is lost. Then it settles the delivery.
+    /// Works on an item for a while, or until its claim is lost. Then settles the delivery.
     async fn process_delivery(&self, paths: &QueuePaths, delivery: Delivery) {
         self.note(|| format!("has {} by {}", delivery.item().path(), delivery.session()));
         self.check_delivery(paths, &delivery);
@@ -371,7 +374,7 @@ impl Worker<WorkScript> {
         self.maybe_delete_claim_or_entry(&unsettled).await;
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
         let work_time = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
-        // A burst is short, so the work must be short too.
+        // Bursts of takes are brief, so scale the work down to at most 240 ms.
         let work_time = if self.shared.processes.take_in_bursts { work_time / 50 } else { work_time };
         if let Ok(loss) = self.client.timeout(work_time, unsettled.lost()).await {
             self.count_loss(loss);
@@ -393,6 +396,7 @@ impl Worker<WorkScript> {
                 let settled = self.checked_call(&[paths.queue], delivery.requeue_at_tail()).await;
                 self.count_if(settled == Some(Settled::Done), "requeued");
             }
+            // Drops the ack after fewer than six polls, unless it has finished.
             4 => _ = self.cancel_within_polls(6, delivery.ack()).await,
             _ => self.ack(paths, delivery).await,
         }
