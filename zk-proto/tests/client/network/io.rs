@@ -46,7 +46,8 @@ pub(crate) enum Listener {
 }
 
 impl Listener {
-    /// Returns `None` if the connection stays open, and the in-memory server handles `input`.
+    /// Returns the text with which this listener answers `input` before it closes the connection.
+    /// Returns `None` if the in-memory server should handle `input` instead.
     fn text_before_closing(self, input: &[u8]) -> Option<&'static str> {
         // `srvr` and `isro` are the four-letter words with which the client probes.
         match (self, input) {
@@ -164,7 +165,7 @@ impl Network {
             }
             server_got_input = true;
             let is_handshake = !connection.has_handshake;
-            // The closure selects no fault for any request.
+            // `|_| None` injects no faults.
             let stays_open = self.server.borrow_mut().serve(connection, |_| None, now);
             if !stays_open {
                 *is_closed_by_server = true;
@@ -187,12 +188,11 @@ impl Io for Network {
         Instant::from_nanos(1) + self.state().elapsed
     }
 
+    /// Returns made-up TCP statistics, or `None` if the test has set no listener for the address.
+    /// An unreachable peer has three unacknowledged pings, and any other peer has none.
     fn delivery(&self, stream: &Stream) -> Option<Delivery> {
         let socket = stream.0.borrow();
         assert!(!socket.is_closed_by_client);
-        // Fake TCP statistics, for addresses that were passed to `set_listener`. Only an
-        // unreachable peer causes retransmissions and leaves bytes unacknowledged. The figures are
-        // sample values: three pings, and a third of the timeout since the last acknowledgement.
         let retransmissions = match self.state().listeners.get(&socket.address?)? {
             Listener::Unreachable => 3,
             _ => 0,

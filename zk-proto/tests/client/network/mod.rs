@@ -1,9 +1,10 @@
 //! In-memory connections, which all fixtures of these tests share.
 //!
-//! A [`Connection`] has the bytes of both directions. Each end has two forms:
+//! A [`Connection`] buffers the bytes that a client and a server send each other.
 //!
-//! * The client is driven step by step through a [`Link`], or runs on an [`io::Network`].
-//! * The server is the in-memory [`server`], or the test itself.
+//! * A test either drives the client step by step through a [`Link`], or runs the library's event
+//!   loop on an [`io::Network`].
+//! * The replies come either from the in-memory [`server`], or from the test itself.
 
 pub(crate) mod io;
 pub(crate) mod server;

@@ -24,7 +24,7 @@ use super::{Connection, Frame, framed};
 
 const SEED: u64 = 1;
 
-/// A request other than a heartbeat or the close.
+/// A request other than a ping or `closeSession`.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     xid: i32,
@@ -36,7 +36,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Returns `None` for a heartbeat or the close, which never get a fault.
+    /// Returns `None` for a ping or `closeSession`, which never get a fault.
     fn decode(frame: &Bytes) -> Option<Self> {
         let mut decoder = Decoder::new(frame.clone());
         let RequestHeader { xid, op } = decoder.get().unwrap();
@@ -107,7 +107,8 @@ pub(crate) struct JournaledServer {
 struct Stall {
     /// Empty if the write was applied before the stall.
     write: BytesMut,
-    /// The client's first attempt to reconnect. Later ones count as reaching another server.
+    /// The client's first attempt to reconnect. Later attempts are answered, as if by another
+    /// server.
     handshake: Option<BytesMut>,
 }
 
@@ -119,6 +120,7 @@ pub(super) struct Accepted {
     restores_before: usize,
 }
 
+/// The length of the journal when the backup was made.
 #[derive(Clone, Copy)]
 pub(crate) struct Backup(usize);
 

@@ -18,6 +18,8 @@ use crate::{network::Link, scripted::WakeCounter};
 
 /// A script that needs more virtual time than this is considered hung.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
+/// More iterations than this without becoming idle are considered a busy loop.
+const MAX_BUSY_ITERATIONS: u32 = 20_000;
 
 impl Shared {
     /// Polls the script and the drivers until the script ends. Panics if they stay busy while no
@@ -35,7 +37,7 @@ impl Shared {
             let was_woken = wakes.take_count() > 0;
             if made_progress || was_woken {
                 busy_iterations += 1;
-                assert!(busy_iterations < 20_000, "a client retries without a back-off");
+                assert!(busy_iterations < MAX_BUSY_ITERATIONS, "a client retries without a back-off");
             } else {
                 busy_iterations = 0;
                 self.advance_to_next_deadline();
@@ -45,7 +47,7 @@ impl Shared {
 
     /// Returns the index of the first driver that may run. Only driver 0 can be blocked.
     fn first_unblocked(&self) -> usize {
-        usize::from(self.is_driver_blocked.get())
+        if self.is_driver_blocked.get() { 1 } else { 0 }
     }
 
     /// Returns whether any driver made progress.
@@ -65,8 +67,11 @@ impl Shared {
         let deadlines = unblocked.map(|process| process.running_driver()?.poll_timeout());
         let is_reply_delayed = self.next_reply.get() > self.now.get();
         let next_reply = is_reply_delayed.then_some(self.next_reply.get());
-        // There is always a deadline, because even an idle session has its next heartbeat.
-        let next = deadlines.chain([server.poll_timeout(), next_reply]).flatten().min().expect("heartbeats are due");
+        let next = deadlines
+            .chain([server.poll_timeout(), next_reply])
+            .flatten()
+            .min()
+            .expect("even an idle session has a heartbeat deadline");
         assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
         self.now.set(self.now.get().max(next));
         server.handle_timeout(self.now.get());
@@ -92,14 +97,14 @@ impl Shared {
         let has_received = if let Some(interval) = reply_interval {
             self.deliver_frame_if_due(driver, link, interval)
         } else if is_open && self.delivers_singly.get() {
-            // The test wants the client to react to each frame before the next. A closed connection
-            // is cut below, so it has to deliver everything now.
+            // The test wants the client to react to each frame before the next. That requires an
+            // open connection, because `link.cut` below would discard the remaining frames.
             link.deliver_frame(driver, now)
         } else {
             link.deliver_all(driver, now)
         };
 
-        // The server's last frames arrive before the end of its connection.
+        // If the server has closed the connection, let rate-limited frames arrive before the cut.
         let has_delayed_frames = reply_interval.is_some() && !is_cut_off && link.has_input();
         if !is_open && !has_delayed_frames {
             server.close(link.cut(driver, now));

@@ -186,7 +186,7 @@ impl TestEnv {
         self.other_client.sleep(Duration::from_millis(millis)).await.unwrap();
     }
 
-    /// Waits for longer than any back-off after a single refusal. `Backoff::TASK` is at most 10 s.
+    /// Waits for longer than any back-off after a single refusal. `Backoff::SHORT` is at most 10 s.
     pub(crate) async fn wait_for_retries(&self) {
         self.sleep_ms(12_000).await;
     }
@@ -240,7 +240,7 @@ impl TestEnv {
         self.shared.delivers_singly.set(true);
     }
 
-    /// Lets the first client get at most so many frames a second.
+    /// Lets the first client get at most `rate` frames a second.
     pub(crate) fn limit_replies_per_second(&self, rate: u32) {
         self.shared.reply_interval.set(Some(Duration::from_secs(1) / rate));
     }
@@ -290,8 +290,8 @@ impl TestEnv {
         self.shared.is_cut_off.set(false);
     }
 
-    /// Sets the number of a node's next sequential child. The call is journaled, so that a restore
-    /// replays it.
+    /// Sets the sequence number of a node's next sequential child. The call is journaled, so that a
+    /// restore replays it.
     pub(crate) fn set_sequence(&self, path: &'static str, next: i32) {
         assert!(self.server().call_journaled(move |server| server.set_sequence(path, next)));
     }
@@ -329,7 +329,7 @@ impl TestEnv {
         self.server().node(path).map(|node| node.data.unwrap_or_default())
     }
 
-    /// Returns all nodes but the server's own with their access control lists.
+    /// Returns the ACL of each node, except for `/` and the `/zookeeper` subtree.
     pub(crate) fn acls_by_path(&self) -> BTreeMap<String, Vec<Acl>> {
         let nodes = self.server().dump("/").into_iter();
         let nodes = nodes.filter(|node| node.path != "/" && !node.path.starts_with("/zookeeper"));
@@ -340,7 +340,10 @@ impl TestEnv {
     /// sleep lets the holder set its watch. The second lets it retry a read that a fault refused.
     pub(crate) async fn delete_holder_node(&self, path: &str) {
         self.sleep_ms(1).await;
-        assert!(self.other_client.delete(path).await.is_ok() || self.has_lost_session(), "{path} is gone");
+        assert!(
+            self.other_client.delete(path).await.is_ok() || self.has_lost_session(),
+            "cannot delete {path}, although no session was lost"
+        );
         self.wait_for_retries().await;
     }
 
@@ -378,7 +381,7 @@ impl Shared {
             filter: RefCell::new(Box::new(|_, _| None)),
             requests: RefCell::default(),
             faults: RefCell::default(),
-            // Until `TestEnv::connect`.
+            // The first client stays offline until `TestEnv::connect`.
             is_cut_off: Cell::new(true),
             is_driver_blocked: Cell::new(false),
             first_admitted_client: Cell::new(0),

@@ -37,7 +37,7 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     assert_eq!(pair.take_requests().iter().map(|request| request.path()).collect::<Vec<_>>(), ["/1", "/2", "/3", "/4"]);
     // The server has answered nothing, so a `Reply` event could only report a failure.
     let events = pair.take_raw_events();
-    assert!(!events.iter().any(|event| matches!(event, Event::Reply { .. })), "none has failed");
+    assert!(!events.iter().any(|event| matches!(event, Event::Reply { .. })), "no request may have failed");
 }
 
 #[test]
@@ -70,11 +70,11 @@ fn a_request_can_be_withdrawn_until_it_is_sent() {
     let mut pair = Pair::connected();
     let ids: Vec<_> = ['1', '2', '3'].into_iter().map(|tag| pair.submit(&GetData::new("/a"), tag)).collect();
     assert_eq!(withdraw(&mut pair, ids[1]), Some('2'));
-    assert_eq!(withdraw(&mut pair, ids[1]), None, "once");
+    assert_eq!(withdraw(&mut pair, ids[1]), None, "already withdrawn");
 
     let sent = pair.take_requests();
     assert_eq!(sent.len(), 2);
-    assert_eq!(withdraw(&mut pair, ids[0]), None, "too late");
+    assert_eq!(withdraw(&mut pair, ids[0]), None, "already sent");
 
     sent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
     assert_eq!(pair.take_events(), ["1: Ok", "3: Ok"]);
@@ -139,7 +139,7 @@ fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
 }
 
 #[test]
-fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
+fn an_acl_is_refused_if_its_auth_entries_could_expand_past_twice_the_frame_limit() {
     // In its transaction log, a server replaces each ACL entry of the scheme `auth` with the
     // client's ids. It cannot restart from a log with a transaction of more than twice the frame
     // limit, so the session refuses a request that could grow that large.
@@ -157,8 +157,8 @@ fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
     let cases = [
         Case { entries: 2, limit: logged_bytes_of_two_entries / 2, is_accepted: true },
         Case { entries: 2, limit: logged_bytes_of_two_entries / 2 - 1, is_accepted: false },
-        // The check is for several entries, which multiply the ids. One entry is exempt, although
-        // its estimate exceeds twice this limit.
+        // The session checks only ACLs with several `auth` entries, because each entry gets a copy
+        // of the ids. So this one passes, although 26 + 16 + 256 bytes exceed twice the limit.
         Case { entries: 1, limit: 100, is_accepted: true },
     ];
     for case in cases {
@@ -175,7 +175,7 @@ fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
 }
 
 #[test]
-fn a_path_that_could_not_be_watched_again_is_refused() {
+fn a_watch_is_refused_if_its_path_is_too_long_for_set_watches() {
     let mut pair = Pair::connected();
     // The longest path that fits in a getData frame: the frame limit minus the header, the length
     // of the path, its slash and the watch flag. It would not fit in the setWatches frame that
@@ -190,7 +190,7 @@ fn a_path_that_could_not_be_watched_again_is_refused() {
 }
 
 #[test]
-fn no_more_requests_are_unanswered_than_the_limit_allows() {
+fn in_flight_requests_limits_the_unanswered_requests() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.in_flight_requests = 3));
     for _ in 0..5 {
         pair.submit(&GetData::new("/a"), 'a');
@@ -206,9 +206,10 @@ fn no_more_requests_are_unanswered_than_the_limit_allows() {
     assert_eq!(pair.take_requests().len(), 1);
 }
 
-/// If the link is lost, the outcome of every request already passed to the transport is unknown.
+/// Transmits are kept small, because after a disconnect, every unanswered request that the
+/// transport already had may or may not have been applied.
 #[test]
-fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
+fn a_transmit_exceeds_its_target_size_by_at_most_one_request() {
     let mut pair = Pair::connected_with(config_with(|config| {
         // `helping_bytes` is the target size of one transmit.
         config.limits.helping_bytes = 10_000;
@@ -270,7 +271,7 @@ fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
 
 /// Bytes left over from a half-encoded request would corrupt the frames after it.
 #[test]
-fn a_request_that_panics_while_it_is_written_leaves_nothing() {
+fn a_panic_during_encoding_leaves_no_bytes_in_the_queue() {
     struct PanicsWhileEncoded;
 
     impl Request for PanicsWhileEncoded {

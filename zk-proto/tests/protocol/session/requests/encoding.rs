@@ -52,7 +52,7 @@ fn the_number_of_a_sequential_node_may_be_negative() {
     let body = record(&Create2Response { path: Some("/job--2147483648".into()), stat: Stat::default() });
     pair.answer_next(&body);
 
-    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("a good reply") };
+    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("expected a successful reply") };
     assert_eq!(reply.decode::<Create2<'_>>().unwrap().path, "/job--2147483648");
 }
 
@@ -117,7 +117,7 @@ fn a_shorthand_operation_with_an_invalid_path_is_refused() {
 }
 
 #[test]
-fn payloads_that_are_not_copied_are_sent_in_their_places() {
+fn shared_and_copied_payloads_produce_the_same_request() {
     let mut pair = Pair::connected();
     let payloads = [vec![1; 9_000], vec![2; 7_000], vec![3; 8_000]];
     let write = |data| Op::SetData(SetData { path: "/a", data, version: Version::Any });

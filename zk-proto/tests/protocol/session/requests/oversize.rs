@@ -54,7 +54,7 @@ fn the_error_names_the_size_the_limit_and_the_setting() {
 }
 
 #[test]
-fn a_reply_of_exactly_the_limit_is_taken() {
+fn a_reply_of_exactly_the_limit_is_accepted() {
     let mut pair = with_small_limit();
     // 12 bytes of data make a reply of 12 + 88 = 100 bytes.
     for len in [12, 13] {
@@ -193,7 +193,7 @@ fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
 }
 
 #[test]
-fn an_error_with_a_large_body_is_that_error() {
+fn an_oversized_error_reply_reports_the_servers_error() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/a", 'a');
     pair.deliver(&reply(sent.xid, OLD_ZXID, ErrorCode::NoAuth, &[0; 5000]));
@@ -255,7 +255,7 @@ fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
 }
 
 #[test]
-fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
+fn the_error_for_an_oversized_reply_waits_for_room_in_the_event_queue() {
     let mut pair = Pair::connected_with(config_with(|config| {
         config.limits.receive_frame_bytes = 100;
         // Replies and watch events share this queue. The watch event below fills it just before the

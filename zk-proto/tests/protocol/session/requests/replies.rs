@@ -47,7 +47,8 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     pair.watch(&GetData::new("/b"), 'b', "watch");
     let sent = pair.take_requests();
 
-    // ZooKeeper closes the connection after this reply, so the session leaves it first (`Left`).
+    // ZooKeeper closes the connection after this reply, so the session closes it first. It reports
+    // that as `Left`.
     pair.refuse_as_unimplemented(&sent[1]);
     assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
@@ -62,7 +63,7 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
 
 /// A read-only server refuses a write at the start of its pipeline, ahead of earlier reads.
 #[test]
-fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
+fn a_not_read_only_reply_may_overtake_earlier_replies() {
     let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
     // The pair starts on a writable server. Move it to a read-only one.
     pair.disconnect();
@@ -166,7 +167,7 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
 }
 
 #[test]
-fn a_body_that_cannot_be_read_is_an_error_of_its_caller_alone() {
+fn a_truncated_body_fails_only_its_own_request() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&GetData::new("/b"), 'b');
@@ -194,10 +195,10 @@ fn only_replies_to_callers_advance_last_zxid() {
     // After a reconnect, `setWatches` asks for the changes after `last_zxid`. One transaction can
     // cause several events. If the first advanced `last_zxid`, a disconnect could lose the others.
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", 0x500));
-    assert_eq!(pair.session().last_zxid(), seen, "a watch event");
+    assert_eq!(pair.session().last_zxid(), seen, "unchanged by a watch event");
     pair.zxid = 0x600;
     pair.advance_answering_pings(Duration::from_secs(10));
-    assert_eq!(pair.session().last_zxid(), seen, "a ping");
+    assert_eq!(pair.session().last_zxid(), seen, "unchanged by a ping reply");
 
     // The event has used up the watch. Set another, so that the reconnect sends `setWatches`.
     pair.watch(&GetData::new("/a"), 'a', "w");
@@ -205,13 +206,13 @@ fn only_replies_to_callers_advance_last_zxid() {
     pair.answer_next(&data_body(b""));
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
-    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "unchanged by a handshake");
     // The watches may be split over several `setWatches` requests. After the first reply, missed
     // events may still follow for the other requests. So its zxid must not count either.
     let set_watches = pair.take_request();
     pair.zxid = 0x800;
     pair.answer(&set_watches, &[]);
-    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "the answer to one frame of watches");
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "unchanged by a setWatches reply");
 
     // The reply to `setWatches` had zxid 0x801, so the next one has 0x802.
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: 7.into() }, 's');
@@ -219,7 +220,7 @@ fn only_replies_to_callers_advance_last_zxid() {
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
     let sent = pair.send_read("/a", 'g');
     pair.deliver(&reply(sent.xid, 5, ErrorCode::Ok, &data_body(b"")));
-    assert_eq!(pair.session().last_zxid(), Zxid(0x802), "it never goes back");
+    assert_eq!(pair.session().last_zxid(), Zxid(0x802), "unchanged by a reply with an older zxid");
 }
 
 #[test]
@@ -305,6 +306,6 @@ fn only_reply(pair: &mut Pair) -> Reply {
     assert_eq!(events.len(), 1, "{events:?}");
     match events.remove(0) {
         Event::Reply { result: Ok(reply), .. } => reply,
-        other => panic!("not a good reply: {other:?}"),
+        other => panic!("expected a successful reply, got {other:?}"),
     }
 }

@@ -32,7 +32,7 @@ fn resent_reads_go_first_and_keep_their_order_and_xids() {
 
 /// A rolling restart of five servers can disconnect a client five times, and must not fail a read.
 #[test]
-fn a_read_that_meets_five_restarts_succeeds() {
+fn a_read_survives_five_disconnects() {
     let mut pair = Pair::connected();
     pair.submit_with(&GetData::new("/1"), '1', with_resend()).unwrap();
     for _ in 0..5 {
@@ -107,7 +107,7 @@ fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
 }
 
 /// `withdraw` returns the tag only if the request was never sent. Otherwise it returns `None`, and
-/// only prevents the resend: see `a_read_without_a_caller_is_not_sent_again`.
+/// only prevents the resend: see `a_withdrawn_read_is_not_resent`.
 #[test]
 fn withdrawing_a_read_that_awaits_its_resend_returns_no_tag() {
     let mut pair = Pair::connected();
@@ -135,7 +135,7 @@ fn expiry_fails_a_read_that_awaits_its_resend_and_frees_its_bytes() {
     assert!(pair.with_session(|session| session.renew()));
     pair.submit(&GetData::new(&path), '2');
     let refused = pair.submit_with(&GetData::new(&path), '3', with_resend());
-    assert!(refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full), "the limit counts as before");
+    assert!(refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full), "a second read must not fit");
 }
 
 /// Once a request has been sent, it belongs to that session. `resend` only spans its connections.
@@ -156,7 +156,8 @@ fn a_read_is_not_sent_again_in_another_session() {
 
 /// A read that breaks every connection must not be resent forever, nor make other reads fail. The
 /// session cannot tell which read is at fault, so it isolates them. Here the test drops each
-/// connection on which it receives `/fatal`: 2 + 4 + 1 = 7 in all.
+/// connection on which it receives `/fatal`. That happens seven times: twice with the other reads,
+/// four times alone, and once after a `sync`.
 #[test]
 fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     let mut pair = Pair::connected();
@@ -194,7 +195,7 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
 }
 
 #[test]
-fn a_read_without_a_caller_is_not_sent_again() {
+fn a_withdrawn_read_is_not_resent() {
     let mut pair = Pair::connected();
     let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
     pair.flush();

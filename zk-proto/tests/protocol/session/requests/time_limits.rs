@@ -16,11 +16,14 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
     let mut pair = Pair::connected();
     pair.advance_clock_only(SECOND);
     submit_with_timeout_secs(&mut pair, 'a', 5);
-    assert!(pair.session().poll_timeout().unwrap() <= pair.now, "due at once, to learn the time");
+    assert!(
+        pair.session().poll_timeout().unwrap() <= pair.now,
+        "a timer must be due at once, so that the session learns the time"
+    );
     pair.advance_clock_only(SECOND);
     pair.flush();
 
-    // `submit` takes no timestamp, so the 5 s count from the flush, which does.
+    // The 5 s start at `flush`, because it passes the time to the session, and `submit` does not.
     pair.advance_expecting_no_early_event(5 * SECOND);
     assert_eq!(pair.take_events(), ["a: TimedOut { sent: Perhaps }"]);
 }
@@ -65,7 +68,7 @@ fn a_request_times_out_without_a_link_too() {
 /// A request that is queued for a resend must not time out as "not sent", because the server may
 /// have received the first attempt. After its timeout, the request must not be resent.
 #[test]
-fn a_request_that_waits_to_be_sent_again_may_have_been_seen() {
+fn a_request_that_awaits_its_resend_times_out_as_perhaps_sent() {
     let mut pair = Pair::connected();
     let options = SubmitOptions { timeout: Some(5 * SECOND), resend: true, ..SubmitOptions::default() };
     pair.submit_with(&GetData::new("/a"), 'a', options).unwrap();
@@ -96,7 +99,7 @@ fn a_reply_that_is_handled_before_handle_timeout_succeeds() {
 }
 
 #[test]
-fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
+fn only_requests_that_are_neither_answered_nor_withdrawn_time_out() {
     // Tags are numbers here. The adaptive window would keep some requests in the send queue.
     let mut pair = NumberedPair::new(without_adaptive_window());
     pair.connect(&Handshake::default());
@@ -122,7 +125,7 @@ fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
 }
 
 #[test]
-fn a_limit_ends_with_its_request() {
+fn a_reply_cancels_the_timer_of_its_request() {
     let mut pair = Pair::connected();
     submit_with_timeout_secs(&mut pair, 'a', 1);
     submit_with_timeout_secs(&mut pair, 'b', 3);

@@ -112,7 +112,7 @@ fn large_replies_lower_the_minimum_while_they_are_recent() {
 
     // 32 replies of 60 kB raise the moving average of the reply size to about 38 kB. An average of
     // 32 KiB halves the minimum. It would take 48 KiB to cut it to a third.
-    assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the minimum, and what was answered");
+    assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half the minimum, plus 32 recent replies");
     // After more than 1.9 s without requests, the session forgets the replies and their average.
     assert_eq!(in_flight_after(3 * SECOND), 32, "the whole minimum");
 }

@@ -11,6 +11,9 @@ use zk_proto::record::{ReplyHeader, WatcherEvent};
 use super::{persistent, recursive};
 use crate::session::support::*;
 
+/// The zxid of an event, in tests that do not depend on its value.
+const ANY_ZXID: i64 = 7;
+
 /// Each case answers a request, and then reports the deletion of `/a`. An event proves that the
 /// watch was set. Only a persistent watch remains after it has fired.
 #[test]
@@ -45,7 +48,7 @@ fn delete_after_reply(request: &impl Watched, code: ErrorCode) -> Outcome {
     pair.zxid += 1;
     pair.deliver(&reply(sent.xid, pair.zxid, code, &[]));
     pair.take_events();
-    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", ANY_ZXID));
     Outcome { events: pair.take_events().len(), watches_left: pair.session().watch_count() }
 }
 
@@ -75,7 +78,7 @@ fn each_kind_of_watch_gets_its_own_events() {
             events: &[NodeChildrenChanged, NodeDeleted],
         },
         Case {
-            name: "child 2",
+            name: "child, set by getChildren2",
             set: |pair| set_watch(pair, &GetChildren2::new("/n")),
             events: &[NodeChildrenChanged, NodeDeleted],
         },
@@ -95,7 +98,7 @@ fn each_kind_of_watch_gets_its_own_events() {
             let mut pair = Pair::connected();
             set(&mut pair);
 
-            pair.deliver(&event_frame(kind, "/n", 7));
+            pair.deliver(&event_frame(kind, "/n", ANY_ZXID));
 
             let expected = if events.contains(&kind) { vec![format!("w: {kind:?} /n")] } else { Vec::new() };
             assert_eq!(pair.take_events(), expected, "{name}");
@@ -110,8 +113,10 @@ pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     set_watch(&mut pair, &GetData::new("/a"));
     let sent = pair.send_read("/a", 'b');
 
-    let frames =
-        [event_frame(EventType::NodeDataChanged, "/a", 7), reply(sent.xid, 7, ErrorCode::Ok, &data_body(b"new"))];
+    let frames = [
+        event_frame(EventType::NodeDataChanged, "/a", ANY_ZXID),
+        reply(sent.xid, ANY_ZXID, ErrorCode::Ok, &data_body(b"new")),
+    ];
     pair.deliver(&frames.concat());
 
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a", "b: Ok"]);
@@ -122,8 +127,8 @@ fn a_recursive_watch_on_the_root_gets_every_event() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &recursive("/"));
 
-    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/b", 7));
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/", 7));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/b", ANY_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/", ANY_ZXID));
 
     assert_eq!(pair.take_events(), ["w: NodeDeleted /a/b", "w: NodeDataChanged /"]);
 }
@@ -139,20 +144,20 @@ fn a_recursive_watch_does_not_get_children_changed_events() {
     pair.answer_next(&[0; 4]);
     pair.take_events();
 
-    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a/b", 7));
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a/b", ANY_ZXID));
 
     assert_eq!(pair.take_events(), ["child: NodeChildrenChanged /a/b"]);
 }
 
 #[test]
-fn an_event_has_a_transaction_id_if_the_server_sends_one() {
+fn an_event_has_a_zxid_if_the_server_sends_one() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &persistent("/a"));
 
     // Servers before 3.9 send -1 in place of the zxid.
     for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", on_wire));
-        let Some(Event::Watch { event, .. }) = pair.next_event() else { panic!("a watch fired") };
+        let Some(Event::Watch { event, .. }) = pair.next_event() else { panic!("expected a watch event") };
         assert_eq!(event.zxid, reported);
     }
 }
@@ -167,13 +172,13 @@ fn unknown_events_are_ignored() {
 
     // Event types that report no change of a node.
     for kind in [EventType::None, EventType::DataWatchRemoved, EventType::Unknown(99)] {
-        pair.deliver(&event_frame(kind, "/a", 7));
+        pair.deliver(&event_frame(kind, "/a", ANY_ZXID));
     }
     // An unwatched path, a null path, and malformed paths.
-    pair.deliver(&event_frame(EventType::NodeCreated, "/nobody/watches", 7));
+    pair.deliver(&event_frame(EventType::NodeCreated, "/nobody/watches", ANY_ZXID));
     pair.deliver(&frame_of(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
     for path in ["", "a", "//", "/a/", "/a//b"] {
-        pair.deliver(&event_frame(EventType::NodeDeleted, path, 7));
+        pair.deliver(&event_frame(EventType::NodeDeleted, path, ANY_ZXID));
     }
     // An unknown state alone does not invalidate an event, so this one is delivered.
     let state = zk_proto::code::KeeperState::Unknown(-77);

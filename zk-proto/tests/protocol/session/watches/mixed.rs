@@ -36,6 +36,13 @@ fn beside_a_recursive_watch_only_a_child_watch_is_set_on_the_server() {
     );
 }
 
+/// Cancelling a queued request with `withdraw` normally keeps it from being sent. Here, that would
+/// break the persistent watch:
+///
+/// 1. The `getChildren` is queued with its watch flag, because it follows a recursive watch.
+/// 2. A server before 3.9 stores a persistent watch as a data watch and a child watch. The read
+///    replaces that child watch, so the persistent watch gets no more `NodeChildrenChanged`.
+/// 3. The session can derive those events, but only from the events of the recursive watch.
 #[test]
 fn a_withdrawn_recursive_watch_is_still_sent_if_a_persistent_one_depends_on_it() {
     let mut pair = connected_to(Before3_9);
@@ -43,15 +50,8 @@ fn a_withdrawn_recursive_watch_is_still_sent_if_a_persistent_one_depends_on_it()
     let (request, _) = pair.watch_with(&recursive("/a"), 'r', "tree", SubmitOptions::default());
     pair.watch(&GetChildren::new("/a"), 'c', "once");
 
-    // `withdraw` cancels a request. Normally, a request that is still queued is then never sent.
     assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('r'));
 
-    // But a recursive watch cannot carry a child watch, so the `getChildren` was queued with its
-    // watch flag. The server keeps separate tables for data and child watches. In the child table,
-    // this read will replace the persistent watch, which then gets no `NodeChildrenChanged`.
-    //
-    // So the session still sends the `addWatch`. The recursive watch reports created and deleted
-    // children, from which the session derives the persistent watch's child events.
     assert_eq!(pair.take_ops(), [OpCode::AddWatch, OpCode::GetChildren]);
 }
 
@@ -160,13 +160,13 @@ fn before_3_9_a_child_watch_beside_a_recursive_one_is_removed_by_type() {
 }
 
 #[test]
-fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
+fn a_recursive_watch_also_carries_an_earlier_one_shot_watch() {
     for release in [Before3_9, Since3_9] {
         let mut pair = connected_to(release);
         set_watch(&mut pair, &GetData::new("/a"), "once");
         let tree = set_watch(&mut pair, &recursive("/a"), "tree");
         unwatch(&mut pair, tree).unwrap();
-        assert_eq!(pair.take_ops(), [], "it still carries the one-shot watch");
+        assert_eq!(pair.take_ops(), [], "no removal: the recursive watch still carries the one-shot watch");
 
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", release.event_zxid()));
 
@@ -211,7 +211,7 @@ fn removing_a_carried_watch_sends_nothing() {
 #[test]
 fn a_server_before_3_9_gets_no_removal_while_a_persistent_watch_is_pending() {
     let mut pair = connected_to(Before3_9);
-    // This watch keeps the path in use, so a removal would be for `WatcherType::Children` only.
+    // With this data watch left, the session would normally remove just the child watch, by type.
     set_watch(&mut pair, &GetData::new("/a"), "data");
     let child = set_watch(&mut pair, &GetChildren::new("/a"), "child");
     pair.watch(&persistent("/a"), 'p', "persistent");
@@ -233,7 +233,7 @@ fn a_recursive_watch_that_was_dropped_in_flight_still_fires_one_shot_watches() {
 
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::GetChildren, OpCode::AddWatch, OpCode::GetData]);
-    assert!(!sent[2].record::<GetDataRequest>().watch, "it would replace the recursive watch");
+    assert!(!sent[2].record::<GetDataRequest>().watch, "a data watch would replace the recursive watch");
     sent.iter().for_each(|request| pair.answer(request, &stat_body()));
     assert_eq!(pair.take_events(), ["c: Ok", "r: Ok", "d: Ok"]);
     // The recursive watch has replaced the child watch on the server, so the session restores it.

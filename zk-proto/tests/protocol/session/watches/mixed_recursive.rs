@@ -19,7 +19,7 @@ use super::{EVENT_ZXID, NO_ZXID, answer_all, connected_to, persistent, recursive
 use crate::session::support::*;
 
 #[test]
-fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_reports_its_children_once() {
+fn since_3_9_a_persistent_watch_beside_a_recursive_one_reports_a_child_once() {
     let mut pair = connected_to(Since3_9);
     set_watch(&mut pair, &persistent("/a"), "node");
     set_watch(&mut pair, &recursive("/a"), "tree");
@@ -57,7 +57,7 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
     // "tree" only locally, and keep deriving events for "node".
     unwatch(&mut pair, tree).unwrap();
 
-    assert_eq!(pair.take_ops(), [], "a removal would take the persistent watch with it");
+    assert_eq!(pair.take_ops(), [], "a removal would also remove the persistent watch");
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/child", NO_ZXID));
     assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 }
@@ -82,11 +82,11 @@ fn a_second_persistent_watch_keeps_the_recursive_mode() {
     let modes = [first, second].map(|request| request.record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
     // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
-    assert!(once.record::<GetChildrenRequest>().watch, "a recursive watch cannot stand in for it");
+    assert!(once.record::<GetChildrenRequest>().watch, "the child watch must be set on the server");
 }
 
 #[test]
-fn a_persistent_watch_that_is_set_as_recursive_also_serves_an_earlier_one() {
+fn a_switch_to_recursive_mode_derives_child_events_for_an_earlier_watch_too() {
     let mut pair = connected_to(Before3_9);
     set_watch(&mut pair, &persistent("/a"), "first");
     // "tree" only serves to make the session request "second" as recursive. The server refuses
@@ -140,7 +140,7 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
         // The first `cversion` is only the baseline, so any value would do.
         let mut cversion = 7;
         answer_with_cversion(&mut pair, cversion);
-        assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
+        assert_eq!(pair.take_events(), [] as [&str; 0], "the baseline must cause no event");
 
         // An unreadable child changes, which only the one-shot child watch reports.
         cversion += 1;
@@ -175,7 +175,8 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
     }
 }
 
-/// Deletes `/a`, and creates it again with an unreadable child. Asserts that "node" reports that.
+/// Deletes `/a`, and creates it again with an unreadable child. The watch "node" must report the
+/// child.
 fn recreate_node_with_unreadable_child(pair: &mut Pair) {
     // A deleted node needs no `exists`, because the recursive watch will report its creation.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
@@ -195,7 +196,7 @@ fn answer_with_cversion(pair: &mut Pair, cversion: i32) {
     let read = pair.take_request();
     assert_eq!((read.op, read.path().as_str()), (OpCode::Exists, "/a"));
     // Before 3.9, even a one-shot data watch changes the mode of its path.
-    assert!(!read.record::<ExistsRequest>().watch, "it would take the place of the recursive one");
+    assert!(!read.record::<ExistsRequest>().watch, "a data watch would replace the recursive watch");
     pair.answer(&read, &record(&Stat { cversion, pzxid: Zxid(1), ..Stat::default() }));
     let set = pair.expect_request(OpCode::SetWatches);
     assert_eq!(set.relative_zxid(), Zxid(1));

@@ -8,10 +8,10 @@
 //! If the server now refuses the addWatch, nothing watches `/a`. The session then sets the one-shot
 //! watch separately, with setWatches.
 //!
-//! Before 3.9, a server has a data table and a child table, and each keeps the last watch set on a
-//! path. A persistent or recursive watch is in both. But a recursive watch needs only its data
-//! entry, so a later child watch does it no harm. A later persistent watch would replace the
-//! recursive one, so the session requests it in recursive *mode* too.
+//! A recursive watch can be a carrier too, but not for a child watch. Before 3.9, a server stores a
+//! recursive watch in both its data table and its child table, but uses only the data entry. So a
+//! later child watch can safely be set on the server. A later persistent watch would replace both
+//! entries, so the session sends that addWatch in recursive mode instead.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. So in `take_events`, `o: Ok` is the result
@@ -58,8 +58,8 @@ fn a_watch_is_set_separately_when_its_carrier_was_refused() {
     assert_eq!(pair.take_ops(), []);
 }
 
-/// A watch that the server has never set must keep its starting zxid. If the replay used the newer
-/// zxid of a later reply, the server would not report a change between the two.
+/// A watch that the server has never set must keep its starting zxid. If the next setWatches used
+/// the zxid of a later reply, the server would not report the changes between those two zxids.
 #[test]
 fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     let mut pair = Pair::connected();
@@ -142,8 +142,9 @@ fn assert_carrier_is_sent_despite(cancel: fn(&mut Pair, RequestId)) {
 
 #[test]
 fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depend_on_it() {
-    // The resent read sets no watch of its own. Without its carrier, a reply could show a change
-    // before its event, or the event might never come.
+    // The resent read has no watch flag, so the session must set the carrier first, although its
+    // addWatch has failed. Otherwise the event for a change might never come, or come after a reply
+    // that already shows the change.
     let mut pair = Pair::connected();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch_with(&GetData::new("/a"), 'o', "once", with_resend());
@@ -165,7 +166,7 @@ fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depen
 /// The read was encoded without its watch flag, but its carrier turns out to be unsupported. Unless
 /// the session sets the one-shot watch separately, that watch never fires.
 #[test]
-fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
+fn before_3_6_a_watch_is_set_separately_because_its_carrier_is_unsupported() {
     let mut pair = Pair::connected();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch_with(&GetData::new("/a"), 'o', "once", with_resend());
@@ -184,7 +185,7 @@ fn on_a_server_before_3_6_no_watch_depends_on_a_persistent_one() {
     // The resent read has kept its xid.
     pair.answer(&sent[1], &data_body(b""));
     assert_eq!(pair.take_events(), ["o: Ok"]);
-    assert_eq!(pair.take_request().watch_paths().data, ["/a"], "it is set separately");
+    assert_eq!(pair.take_request().watch_paths().data, ["/a"], "the one-shot watch must be set separately");
 }
 
 /// The recursive watch carries the data watch. It cannot carry the child watch, because a recursive
@@ -205,14 +206,14 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     assert_eq!(
         sent[0].watch_paths(),
         WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
-        "so that missed changes fire"
+        "the replay must include the carried data watch"
     );
     // Within one request, the server sets child watches before recursive ones. Before 3.9, the
     // child watch would thus be replaced, so it follows in a request of its own.
     assert_eq!(
         sent[1].watch_paths(),
         WatchPaths { child: only_a(), ..WatchPaths::default() },
-        "on an old server, the recursive watch would replace it"
+        "the child watch must have a request of its own"
     );
     sent.iter().for_each(|request| pair.answer(request, &[]));
     pair.take_events();
@@ -249,7 +250,7 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
 }
 
 #[test]
-fn a_one_shot_watch_whose_carrier_was_refused_waits_for_the_next_one() {
+fn a_pending_add_watch_takes_over_from_a_refused_carrier() {
     let mut pair = Pair::connected();
     let add = persistent("/a");
     // The first addWatch also serves to find out whether the server supports the operation. Settle
@@ -289,7 +290,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         // The recursive addWatch fails with the connection. So the persistent watch can carry the
         // child watch after all.
         pair.disconnect();
-        // Beside a recursive watch, "second" would be requested as recursive. Now it need not be.
+        // No recursive watch is left that "second" could replace, so it keeps its own mode.
         pair.watch(&persistent("/a"), '2', "second");
 
         pair.connect(&Handshake::default());

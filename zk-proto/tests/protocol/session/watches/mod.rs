@@ -44,7 +44,7 @@ impl Release {
     }
 }
 
-/// Returns a session that takes its server to be of this release.
+/// Returns a connected session that assumes that its server runs `release`.
 fn connected_to(release: Release) -> Pair {
     let mut pair = Pair::connected();
     if let Release::Since3_9 = release {

@@ -25,7 +25,7 @@ fn the_last_watcher_to_leave_removes_the_servers_watch() {
 
     // No watch on the path is needed any more, so one removal can cover all types.
     assert_removes(&pair.take_request(), "/a", WatcherType::Any);
-    assert_eq!(unwatch(&mut pair, second), None, "it is gone");
+    assert_eq!(unwatch(&mut pair, second), None, "the watch was already removed");
 }
 
 /// A throttled removal leaves its watch on the server, so it needs a retry. Retrying all removals
@@ -102,13 +102,13 @@ fn an_event_that_is_already_queued_is_still_delivered() {
     let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", ANY_ZXID));
 
-    assert_eq!(unwatch(&mut pair, watch), None, "fired and over");
+    assert_eq!(unwatch(&mut pair, watch), None, "a one-shot watch ends when it fires");
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"]);
     assert_eq!(pair.take_ops(), [], "the server has no watch any more");
 }
 
 #[test]
-fn a_watch_given_up_while_its_request_fails_leaves_nothing_to_remove() {
+fn unwatch_sends_no_removal_if_the_pending_read_then_fails() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     let sent = pair.take_request();
@@ -174,8 +174,8 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
     use WatcherType::{Children, Data, Persistent, PersistentRecursive};
     assert_removed_by_type(Children, &[Children, Data, Persistent, PersistentRecursive]);
     assert_removed_by_type(Data, &[Children, Data, Persistent, PersistentRecursive]);
-    // No one-shot watches here. The client can fire those from the events of a persistent watch on
-    // the same path, and must then keep that watch on the server.
+    // These cases omit the one-shot watches, which would prevent the removal. The session can fire
+    // them from the events of a persistent watch, and then keeps that watch on the server.
     assert_removed_by_type(Persistent, &[Persistent, PersistentRecursive]);
     assert_removed_by_type(PersistentRecursive, &[Persistent, PersistentRecursive]);
 }
@@ -201,7 +201,8 @@ fn assert_removed_by_type(removed: WatcherType, types: &[WatcherType]) {
 #[test]
 fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
     // Before 3.9, a server stores a persistent watch as both a data and a child watch, so removing
-    // either type would break it. There is none here, so both releases can remove by type.
+    // either type would break it. This path has no persistent watch, so both releases can remove by
+    // type.
     for release in [Since3_9, Before3_9] {
         let mut pair = connected_to(release);
         set_watch(&mut pair, &GetChildren::new("/a"), "list");
@@ -231,7 +232,7 @@ fn a_refused_removal_is_ignored() {
 
 /// If a renewed session reused watch ids, a late `unwatch` would remove an unrelated watch.
 #[test]
-fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
+fn a_watch_id_from_an_expired_session_removes_nothing_in_the_next() {
     let mut pair = Pair::connected();
     let old = set_watch(&mut pair, &GetData::new("/a"), "old");
     pair.expire();

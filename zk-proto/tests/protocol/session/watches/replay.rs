@@ -11,15 +11,18 @@
 //! answer any request. A *link* is one connection. `pair.reconnect()` resumes the session on a new
 //! one, and leaves the replay for the test to take and answer.
 
-use super::{persistent, recursive, register_watch, register_watch_on_missing_node};
+use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node};
 use crate::session::support::*;
 
 /// A busy server refuses setWatches with `ThrottledOp`. The session then defers those watches, and
 /// resends them within this time.
 const BACK_OFF: Duration = Duration::from_millis(200);
 
+/// The zxid of an event, in tests that do not depend on its value.
+const ANY_ZXID: i64 = 7;
+
 #[test]
-fn all_five_kinds_are_set_again_each_in_its_list() {
+fn each_kind_of_watch_is_replayed_in_its_own_list() {
     let mut pair = Pair::connected();
     register_watch(&mut pair, &GetData::new("/data"));
     register_watch(&mut pair, &Exists::new("/is-there"));
@@ -54,7 +57,7 @@ fn several_watches_on_one_node_are_set_once() {
 }
 
 #[test]
-fn watches_are_set_again_over_and_over_and_in_a_new_session_too() {
+fn watches_carry_over_from_one_read_only_session_to_the_next() {
     // A session that a read-only server has created is local to that server. The next server gives
     // the client a new session id. That is not an expiry, so the watches carry over.
     let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
@@ -90,7 +93,7 @@ fn requests_wait_for_credentials_and_watches() {
 }
 
 #[test]
-fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
+fn requests_wait_until_the_last_replay_frame_is_sent() {
     // If the read overtook the frame that replays the watch on `/path/8`, its reply could show a
     // change before the watch has reported it.
     let mut pair = with_one_small_frame_per_transmit();
@@ -109,7 +112,7 @@ fn requests_wait_until_the_last_of_many_frames_of_watches_is_out() {
 }
 
 #[test]
-fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
+fn throttled_replay_frames_are_resent_after_a_back_off() {
     // Frames of 64 bytes split the replay, so the server can throttle just a part of it.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.watch_chunk_bytes = 64));
     for n in 0..9 {
@@ -135,12 +138,12 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
     let expected: Vec<_> = first[..1].iter().chain(&first[2..]).map(identity).collect();
     assert_eq!(second.iter().map(identity).collect::<Vec<_>>(), expected);
     second.iter().for_each(|request| pair.answer(request, &[]));
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/path/0", 7));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/path/0", ANY_ZXID));
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /path/0"]);
 }
 
 #[test]
-fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_them() {
+fn persistent_watches_get_a_resync_each_time_their_replay_is_throttled() {
     let mut pair = Pair::connected();
     register_watch(&mut pair, &recursive("/a"));
     pair.reconnect();
@@ -194,7 +197,7 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
 }
 
 #[test]
-fn deferred_watches_are_set_once_on_another_link() {
+fn a_reconnect_during_the_back_off_replays_watches_only_once() {
     let mut pair = Pair::connected();
     register_watch(&mut pair, &GetData::new("/a"));
     pair.reconnect();
@@ -215,8 +218,8 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
     pair.reconnect();
     let sent = pair.take_request();
 
-    // The node changed during the disconnect. A zxid of -1 means that the event has none.
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", -1));
+    // The node changed during the disconnect.
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     pair.answer(&sent, &[]);
 
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "w: NodeDataChanged /a"]);
@@ -235,9 +238,9 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
     for _ in 0..3 {
         pair.reconnect();
         let set_watches = pair.take_request();
-        pair.deliver(&event_frame(EventType::NodeDataChanged, "/b/c", 7));
+        pair.deliver(&event_frame(EventType::NodeDataChanged, "/b/c", ANY_ZXID));
         // The session pauses its input, so that this change cannot overtake the `Resync` events.
-        assert!(!pair.session().wants_input(), "until the resync events are fetched");
+        assert!(!pair.session().wants_input(), "input must pause until the resync events are fetched");
 
         let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
         assert_eq!(pair.take_events(), reported);
@@ -263,7 +266,7 @@ fn resync_events_that_were_not_fetched_survive_another_lost_link() {
 }
 
 #[test]
-fn a_watch_that_is_set_in_the_next_link_is_not_set_twice() {
+fn the_watch_of_a_resent_read_is_not_also_replayed() {
     let mut pair = Pair::connected();
     pair.watch_with(&GetData::new("/a"), 'a', "w", with_resend());
     pair.flush();
@@ -335,11 +338,12 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
 }
 
 #[test]
-fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
+fn removing_a_half_replayed_path_skips_no_watch_of_the_next_path() {
     let mut pair = with_one_small_frame_per_transmit();
     // Between frames, the replay keeps a cursor: a path, and the kinds of watch already sent for
     // it. The first frame has room only for the data watch of `/needs-two-frames`. The test then
-    // removes that path's watches, so the replay resumes at `/next`. There it must skip no kind.
+    // removes that path's watches, so the replay resumes at `/next`. It must not treat the data
+    // watch of `/next` as already sent.
     let removed = [
         pair.watch(&GetData::new("/needs-two-frames"), 'a', "w"),
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),

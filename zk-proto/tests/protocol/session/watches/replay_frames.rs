@@ -19,8 +19,9 @@ const HEADER_BYTES: usize = LENGTH_BYTES + 8;
 /// A replay sends each watch once, in frames within the size limit. Each frame carries the last
 /// zxid from before the disconnect, from which the server determines the missed events.
 #[test]
-fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
-    // No watch, only `/`, about one frame, and 512 KiB (10 MiB if `ZK_TEST_FULL` is set).
+fn replay_frames_have_the_same_zxid_and_stay_within_the_size_limit() {
+    // The total size of the watched paths: none, just `/`, about one frame, and several frames.
+    // `sized` picks its second argument if `ZK_TEST_FULL` is set.
     for total_bytes in [0, 1, MAX_FRAME_BYTES, sized(512 << 10, 10 << 20)] {
         let paths = paths_totalling(total_bytes);
         let mut pair = with_three_kinds_of_watches(&paths);
@@ -45,12 +46,13 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
         let min_frames = total_bytes / MAX_FRAME_BYTES;
         assert!((min_frames..=min_frames + min_frames / 8 + 2).contains(&frames.len()), "{} frames", frames.len());
 
-        // All frames have the same xid, so replies are matched by order. Their high zxid must not
-        // advance `last_zxid`: after a disconnect between two frames, the next server would skip
-        // the events that the remaining watches have missed.
+        // All frames have the same xid, so replies are matched by order. They must not advance
+        // `last_zxid`. If they did, and the connection broke between two frames, the next server
+        // would skip the events that the remaining watches have missed.
+        let newer_zxid = 0x9_9999;
         for index in 0..frames.len() {
             assert_eq!(pair.session().in_flight_len(), frames.len() - index);
-            pair.deliver(&reply(SET_WATCHES_XID, 0x9_9999, ErrorCode::Ok, &[]));
+            pair.deliver(&reply(SET_WATCHES_XID, newer_zxid, ErrorCode::Ok, &[]));
         }
         assert_eq!(pair.session().last_zxid(), seen);
         pair.assert_no_events();
@@ -106,7 +108,7 @@ fn replay_frames_shrink_after_a_disconnect() {
     // Each unanswered replay makes the frames smaller, until the fourth reaches the minimum size.
     assert!(frames[..4].is_sorted_by(|earlier, later| earlier < later), "{frames:?}");
     assert_eq!(frames[0], 1);
-    assert_eq!(frames[3], frames[4], "down to 2 KiB");
+    assert_eq!(frames[3], frames[4], "frames must stop shrinking at 2 KiB");
 }
 
 /// The size limit never falls below 2 KiB. A replay of exactly that size must still be a single
@@ -148,11 +150,13 @@ fn with_three_kinds_of_watches(paths: &[String]) -> NumberedPair {
 
 /// Returns distinct paths with an encoded length of about `bytes` in all. For 1, returns the root.
 fn paths_totalling(bytes: usize) -> Vec<String> {
-    let each = 2000;
+    let path_bytes = 2000;
     match bytes {
         0 => Vec::new(),
         1 => vec!["/".to_owned()],
-        _ => (0..bytes / (each + LENGTH_BYTES)).map(|n| format!("/{n:0>width$}", width = each - 1)).collect(),
+        _ => {
+            (0..bytes / (path_bytes + LENGTH_BYTES)).map(|n| format!("/{n:0>width$}", width = path_bytes - 1)).collect()
+        }
     }
 }
 

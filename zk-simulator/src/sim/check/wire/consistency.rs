@@ -27,7 +27,8 @@ impl Reply<'_> {
         match self.err {
             ErrorCode::Ok => self.check_success(body),
             // A throttled request gets no transaction, unlike other failed writes. The zxid in its
-            // reply belongs to an earlier request, whose effect `check_failure` could blame on it.
+            // reply belongs to an earlier request, so `check_failure` would inspect the wrong
+            // write.
             ErrorCode::ThrottledOp => Ok(()),
             _ => self.check_failure(),
         }
@@ -50,12 +51,12 @@ impl Reply<'_> {
         let Self { op, path, zxid, err, .. } = *self;
         let is_read = matches!(op, OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 | OpCode::GetAcl);
         if is_read && err == ErrorCode::NoNode && self.committed_node().is_some() {
-            return Err(format!("{op} {path}: there is such a node at {zxid}"));
+            return Err(format!("{op} {path} got NoNode, but the node existed at {zxid}"));
         }
         let is_create = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
         let is_write = is_create || matches!(op, OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
         if is_write && self.has_taken_effect() {
-            return Err(format!("{op} {path} is answered by {err}, but {zxid} did something"));
+            return Err(format!("{op} {path} failed with {err}, but its transaction {zxid} took effect"));
         }
         Ok(())
     }
@@ -67,14 +68,14 @@ impl Reply<'_> {
         if node.is_some_and(|node| node.is_shown_by(stat)) {
             return Ok(());
         }
-        Err(format!("{op} {path} shows {stat:?} at {zxid}, there is {node:?}"))
+        Err(format!("{op} {path} shows {stat:?} at {zxid}, but the history has {node:?}"))
     }
 
     fn check_data(&self, response: &GetDataResponse) -> Result<(), String> {
         let Self { op, path, zxid, .. } = *self;
         self.check_stat(&response.stat)?;
         if self.committed_node().is_some_and(|node| node.data != response.data) {
-            return Err(format!("{op} {path} shows other data at {zxid} than there were"));
+            return Err(format!("{op} {path} shows data that differs from the history at {zxid}"));
         }
         Ok(())
     }
@@ -88,11 +89,11 @@ impl Reply<'_> {
         for name in &names {
             let name = name.as_str();
             if oracle.node_at(&format!("{prefix}/{name}"), zxid).is_none() {
-                return Err(format!("{op} {path} lists {name} at {zxid}, which is not there"));
+                return Err(format!("{op} {path} lists the child {name}, which did not exist at {zxid}"));
             }
         }
         if self.committed_node().is_some_and(|node| usize::try_from(node.children) != Ok(names.len())) {
-            return Err(format!("{op} {path} lists {} children at {zxid}", names.len()));
+            return Err(format!("{op} {path} lists the wrong number of children at {zxid}: {}", names.len()));
         }
         Ok(())
     }
@@ -106,7 +107,7 @@ impl Reply<'_> {
         let created = created.map(|path| path.as_str().to_owned()).unwrap_or_default();
         // A sequential node's path has a number appended.
         if !created.starts_with(path) {
-            return Err(format!("{op} {path} is answered by {created}"));
+            return Err(format!("{op} {path} returned the unrelated path {created}"));
         }
         self.check_committed(&created)
     }
@@ -118,7 +119,7 @@ impl Reply<'_> {
         if transaction.is_some_and(|transaction| transaction.session == session && transaction.paths.contains(path)) {
             return Ok(());
         }
-        Err(format!("a write of {path} was answered with {zxid}, of which the history says {transaction:?}"))
+        Err(format!("a write of {path} succeeded at {zxid}, which does not match the committed {transaction:?}"))
     }
 
     /// Returns whether the reply's transaction belongs to its session, and has changed anything.

@@ -55,7 +55,7 @@ enum Stage {
     Connecting(SessionId),
     /// The server has accepted the session.
     Open(SessionId),
-    /// The client has sent a four-letter word instead.
+    /// The client has sent a four-letter word instead of a connect request.
     FourLetterWord,
     /// The server has refused the session.
     Refused,
@@ -77,12 +77,14 @@ struct Timing {
 /// The auth packets of one connection.
 #[derive(Debug, Default)]
 struct Credentials {
-    /// Those of the process's earlier connections. They must precede any application request.
+    /// The packets that the process has sent on earlier connections. It must resend them before any
+    /// application request.
     required: BTreeSet<Bytes>,
+    /// The packets sent on this connection so far.
     presented: BTreeSet<Bytes>,
 }
 
-/// The zxids with which `requests` checks the connect request and `setWatches` of a connection.
+/// The zxids needed to check a connection's connect request and its `setWatches` requests.
 #[derive(Debug, Default)]
 struct Zxids {
     /// The last zxid that the client claimed to have seen, in its connect request.
@@ -145,10 +147,10 @@ impl ConnectionChecker {
         self.timing.negotiated_timeout * 2 / 3
     }
 
-    /// The checker cannot see whether the client has more watches to restore or set. It assumes so
-    /// unless the connection is idle.
+    /// Returns whether the client may still have watches to restore or set. The wire does not show
+    /// that directly, so any connection that is not idle counts.
     fn may_be_restoring_watches(&self, now: Instant) -> bool {
-        // The client may yet react to a read at this very instant, by setting a watch.
+        // The client may not have handled these bytes yet, and they may cause it to set a watch.
         let has_just_read = self.timing.last_read_at == now;
         !self.in_flight.is_empty() || self.unanswered_auths > 0 || !self.partial_request.is_empty() || has_just_read
     }
@@ -165,7 +167,8 @@ impl ConnectionChecker {
     }
 
     /// Checks that a process presents all its earlier credentials before any application request.
-    /// Servers keep credentials per connection, so an earlier request could fail with `NoAuth`.
+    /// Servers keep credentials per connection, so a request that overtook them could fail with
+    /// `NoAuth`.
     fn check_and_record_credentials(&self, clients: &mut ClientRecords) -> Result<(), Violation> {
         let Credentials { required, presented } = &self.credentials;
         if self.has_sent_application_request && !required.is_subset(presented) {
@@ -239,7 +242,7 @@ impl WireChecker {
         let Self { connections, clients, .. } = self;
         let Some(connection) = connections.get_mut(&id) else { return Ok(()) };
         connection.partial_request.extend_from_slice(bytes);
-        // The hash lets two runs be compared without keeping their traces.
+        // The trace keeps a hash of the traffic, so that two runs can be compared cheaply.
         recorder.trace.hash_write(id, bytes, recorder.now);
         if matches!(connection.stage, Stage::New) {
             connection.detect_four_letter_word(&mut recorder);
@@ -343,7 +346,7 @@ impl WireChecker {
             Some((id, connection)) => Err(Violation::new(
                 "silence",
                 format!(
-                    "client P{} has heard nothing on C{id} since {:?}, and keeps it",
+                    "client P{} should have closed C{id}, which has been silent since {:?}",
                     connection.process, connection.timing.last_read_at
                 ),
             )),

@@ -39,7 +39,7 @@ impl ConnectionChecker {
             Stage::OutOfOrder => Ok(()),
             // No frame is due: there was no connect request, or the server has refused it.
             Stage::New | Stage::FourLetterWord | Stage::Refused => {
-                Err(self.violation("was told something that it did not ask"))
+                Err(self.violation("reads a frame although no reply is due"))
             }
         }
     }
@@ -81,8 +81,7 @@ impl ConnectionChecker {
             return Ok(());
         }
         self.stage = Stage::Open(session);
-        // This set lists the clients whose `setWatches` was throttled on their latest connection.
-        // On this new connection, the client restores its watches anew.
+        // The client restores its watches anew, so throttling on its last connection is irrelevant.
         clients.throttled_set_watches.remove(&self.process);
         self.timing.negotiated_timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
@@ -112,13 +111,17 @@ impl ConnectionChecker {
             }
             PING_XID => {
                 recorder.trace_line(|| format!("{self} < pong"));
-                self.unanswered_pings =
-                    self.unanswered_pings.checked_sub(1).ok_or_else(|| self.violation("an unasked pong"))?;
+                self.unanswered_pings = self
+                    .unanswered_pings
+                    .checked_sub(1)
+                    .ok_or_else(|| self.violation("reads an unsolicited ping reply"))?;
             }
             AUTH_XID => {
                 recorder.trace_line(|| format!("{self} < auth: {err}"));
-                self.unanswered_auths =
-                    self.unanswered_auths.checked_sub(1).ok_or_else(|| self.violation("an unasked auth"))?;
+                self.unanswered_auths = self
+                    .unanswered_auths
+                    .checked_sub(1)
+                    .ok_or_else(|| self.violation("reads an unsolicited auth reply"))?;
             }
             _ => self.check_reply_to_request(session, frame, oracle, clients, recorder)?,
         }
@@ -144,7 +147,7 @@ impl ConnectionChecker {
                 self.stage = Stage::OutOfOrder;
                 return Ok(());
             }
-            return Err(self.violation(format!("a reply to xid {xid} out of order")));
+            return Err(self.violation(format!("reads the reply to xid {xid} out of order")));
         };
         // Other checks must accept the errors that injected throttling, quotas and ACLs cause.
         // `refusals` returns each path of the request that got such an error.
@@ -183,7 +186,9 @@ impl ConnectionChecker {
         let last = clients.last_reply_zxid.entry(session).or_default();
         let has_zxid = zxid.0 > 0;
         if has_zxid && zxid < *last {
-            return Err(self.violation(format!("is told {zxid} behind {last}")));
+            return Err(
+                self.violation(format!("reply zxids must not decrease, but the client is told {zxid} behind {last}"))
+            );
         }
         // The client does not advance its last seen zxid on a `setWatches` reply, because further
         // `setWatches` frames may still need the old one.

@@ -35,8 +35,7 @@ impl ConnectionChecker {
             Stage::Connecting(_) => Err(self.violation("writes a request before its connect request was answered")),
             // The client has seen that a reply is missing, so it must close this connection.
             Stage::OutOfOrder => Err(self.violation("writes a request on a connection whose replies are out of order")),
-            // The server has rejected the connect request, so no request may follow.
-            Stage::Refused => Err(self.violation("writes a request behind the end of its session")),
+            Stage::Refused => Err(self.violation("writes a request after the server has refused its session")),
         }
     }
 
@@ -55,7 +54,7 @@ impl ConnectionChecker {
         self.timing.connect_requested_at = recorder.now;
         self.timing.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
         // After a reconnect, the client normally restores watches from `claimed`. If a disconnect
-        // interrupted the previous `setWatches`, the client may use that one's older zxid again.
+        // interrupted its previous attempt, it may reuse the older zxid of that attempt.
         let interrupted_set_watches = clients.interrupted_set_watches.get(&self.process).copied();
         self.zxids.min_set_watches = interrupted_set_watches.unwrap_or(claimed).min(claimed);
         self.check_last_zxid_seen(session, claimed, clients)
@@ -75,9 +74,7 @@ impl ConnectionChecker {
         let follows_local_session = session == SessionId(0) && claimed == self.zxids.earlier_read_only;
         let received = clients.last_reply_zxid_of(session);
         if claimed != received && !follows_local_session {
-            return Err(
-                self.violation(format!("connects to {session} with zxid {claimed}, the replies showed {received}"))
-            );
+            return Err(self.violation(format!("connects to {session} with zxid {claimed}, but last saw {received}")));
         }
         Ok(())
     }
@@ -137,12 +134,13 @@ impl ConnectionChecker {
     fn check_set_watches(&self, since: Zxid, last_reply_zxid: Zxid) -> Result<(), Violation> {
         let received = last_reply_zxid.max(self.zxids.claimed);
         if since > received {
-            return Err(self.violation(format!("sets watches again from {since}, the replies showed {received}")));
+            return Err(self.violation(format!("sets watches again from {since}, but has seen only {received}")));
         }
         if !self.has_sent_application_request && since < self.zxids.min_set_watches {
-            return Err(
-                self.violation(format!("sets watches again from {since}, it knew {}", self.zxids.min_set_watches))
-            );
+            return Err(self.violation(format!(
+                "sets watches again from {since}, expected at least {}",
+                self.zxids.min_set_watches
+            )));
         }
         Ok(())
     }

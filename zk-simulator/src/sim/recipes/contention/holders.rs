@@ -47,7 +47,8 @@ workload! {
 
 #[derive(Default)]
 struct Holding {
-    /// Lists a guard, with its owning `task`, until that task drops the entry that `add` returns.
+    /// The guards that `check` inspects. `Registry::add` returns an `Entry` with the guard and its
+    /// owning `task`. Dropping that entry unregisters the guard.
     monitored: Registry<Monitored>,
 }
 
@@ -94,12 +95,13 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
     if entry.was_lost.get() {
         return Err(entry.violation("guard", format!("has a guard that is {status:?} after its loss")));
     }
-    // A client that was given no clock learns the time only when its driver runs.
+    // A client that was given no clock learns the time only when its driver runs. Its guards may
+    // notice a loss late, so they are exempt.
     let Some(clock) = entry.task.driver_clock else { return Ok(()) };
     let now = clock.local_time(entry.task.now());
     match entry.task.client.valid_until() {
         Some(until) if now < until => Ok(()),
-        until => Err(entry.violation("guard", format!("is {status:?} at {now:?}, but valid until {until:?}"))),
+        until => Err(entry.violation("guard", format!("has a {status:?} guard at {now:?}, past its limit {until:?}"))),
     }
 }
 
@@ -157,9 +159,9 @@ impl Worker<Holding> {
 
     /// Works for a while without checking the guard, while the same client calls `try_acquire`.
     ///
-    /// An acquire may delete the node of a lost guard only after the guard has reported the loss to
-    /// the program. This guard reports nothing, so no call may succeed in its session. A call may
-    /// succeed in a later session, because the node is deleted with the old one.
+    /// The program never learns of a loss during this work, so the client must keep the guard's
+    /// node, and `try_acquire` must find the lock taken. It may succeed only in a later session,
+    /// because the server deletes the node when the guard's session expires.
     async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, session_timeout: Duration) {
         // Long enough for an outage to cause a presumed loss, and for more calls after it.
         let end = self.now() + session_timeout * 3;
@@ -191,13 +193,14 @@ impl Worker<Holding> {
         // The sleep fails if the client has ended.
         if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
             self.require(self.committed_tree_has(guard.path()), || {
-                format!("{} is deleted during the work", guard.path())
+                format!("{} was deleted while its holder was still working", guard.path())
             });
             self.count("kept its node while finishing");
         }
     }
 
-    /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
+    /// Acquires the lock again while the `lost` guard still exists. The client must delete that
+    /// guard's node, or the call would wait behind it forever.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
         // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));

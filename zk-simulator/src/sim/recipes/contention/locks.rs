@@ -38,6 +38,8 @@ const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLa
 const MAX_TASKS: usize = 3;
 /// A cancelled call is dropped after a random number of polls below this limit.
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
+/// An acquire with more polls probably waited for a holder. This estimate only feeds a counter.
+const MAX_POLLS_WITHOUT_WAITING: usize = 4;
 
 workload! {
     /// Locks that clients contend for.
@@ -108,12 +110,13 @@ impl Worker<Locks> {
         };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), counter::TRY_SUCCEEDED);
-        // Many polls suggest a wait for another holder. This estimate affects only the counter.
-        self.count_if(matches!(attempt, Attempt::Wait) && polls > 4, "acquired after waiting");
+        self.count_if(matches!(attempt, Attempt::Wait) && polls > MAX_POLLS_WITHOUT_WAITING, "acquired after waiting");
         if lock_path != FIXED_PREFIX_LOCK {
             let blocker = self.oracle(|oracle| sibling_always_ahead_of(oracle, guard.path()));
             // Fails the run if there is a blocker. "first" names this check in the report.
-            self.ensure(blocker.is_none(), "first", || format!("{} is held, behind {blocker:?}", guard.path()));
+            self.ensure(blocker.is_none(), "first", || {
+                format!("{} got the lock, although {blocker:?} was ahead of it", guard.path())
+            });
             if self.once_in(3) {
                 return self.hand_over_quickly(guard, lock_path).await;
             }
@@ -124,7 +127,7 @@ impl Worker<Locks> {
     fn lock_with_random_layout(&self, lock_path: &str) -> Lock {
         let mut lock = Lock::new(&self.client, lock_path).expect("the path is valid").layout(self.choose(&LAYOUTS));
         if lock_path == FIXED_PREFIX_LOCK {
-            lock = lock.node_prefix("worker_").expect("a number can follow it");
+            lock = lock.node_prefix("worker_").expect("the prefix is valid");
         }
         // Every second process uses the fast handover.
         if self.process_number() % 2 == 0 {
@@ -135,9 +138,9 @@ impl Worker<Locks> {
 
     /// Releases the lock after one `sync`, and sometimes deletes the next waiter's node first.
     ///
-    /// This tests `fast_handover`. A waiter reads its own node when it becomes second in the queue,
-    /// and trusts that read while it is recent. So after a brief hold, it does not read again, and
-    /// must learn of the deletion from its watch.
+    /// This tests `fast_handover`, with which a waiter checks that its own node exists as soon as
+    /// it is second in the queue. If the holder releases soon after, the waiter does not check
+    /// again. It must then learn from its watch that its node was deleted.
     async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
         // Holds the lock for one round trip, in which the next waiter can make that read.
         _ = self.client.sync(lock_path).await;
@@ -201,8 +204,8 @@ impl Worker<Locks> {
         let token = guard.fencing_token();
         // The node may already be deleted.
         if let Some(created) = self.committed_czxid(path) {
-            let is_own = u64::try_from(created.0) == Ok(token.0);
-            self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
+            let is_czxid = u64::try_from(created.0) == Ok(token.0);
+            self.ensure(is_czxid, "token", || format!("{path} has token {token}, expected its czxid {created}"));
         }
     }
 
@@ -219,13 +222,12 @@ impl Worker<Locks> {
 /// Returns an older sibling that existed for the whole life of the node `own`. If there is one,
 /// `own` was never first in the queue, and must not have got the lock.
 ///
-/// Returns `None` if an ACL suppressed a watch event of `own`, because the waiter may then learn
-/// too late that its node was deleted.
+/// Returns `None` if a server has withheld a watch event for `own` due to an ACL, because the
+/// waiter may then learn too late that its node was deleted.
 fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
     let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
     let created = last_change(WatchedEventKind::NodeCreated)?.zxid;
-    // `withheld_since` lists the paths of such suppressed events.
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }

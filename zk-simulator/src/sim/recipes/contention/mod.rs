@@ -61,7 +61,8 @@ fn spawn_contenders<S: 'static>(
         let contender = worker.clone();
         worker.spawn(async move {
             contender.create_empty_nodes(guarded).await;
-            // Repeats until faults end. The client then stays open, so that leaked nodes remain.
+            // Repeats until faults end. The client then stays open, because closing it would delete
+            // any leaked ephemeral nodes before `check_all_free` could find them.
             contender.repeat_then_idle(Pause { max_ms: 500 }, async || round(&contender).await).await;
         });
     }
@@ -95,8 +96,8 @@ impl Task {
 
     /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
     ///
-    /// An error must be explained by a fault, such as a refusal in the subtrees at `roots`. Lock
-    /// errors convert to `SemaphoreError`, so one match covers both recipes.
+    /// An error must be explained by a fault, such as a refusal in the subtrees at `roots`. A
+    /// lock's `Error` converts to `SemaphoreError::Client`, so this works for locks too.
     ///
     /// `stays_in_session` says that the recipe was built with `stay_in_session`. It then fails with
     /// `SessionChanged` after an expiry, instead of continuing in the next session.

@@ -116,7 +116,9 @@ impl Worker<MultiLocks> {
                 && !matches!(guard.status(), LockStatus::Lost(_))
                 && guard.path().starts_with("/locks/")
         };
-        self.require(guards.iter().all(|(_, guard)| is_held(guard)), || format!("not all are held: {guards:?}"));
+        self.require(guards.iter().all(|(_, guard)| is_held(guard)), || {
+            format!("expected all locks to be held in one session: {guards:?}")
+        });
         for _ in 0..self.between(1, 3) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {

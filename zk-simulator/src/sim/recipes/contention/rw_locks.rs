@@ -103,7 +103,9 @@ impl Script for Holders {
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         LOCKS.iter().enumerate().try_for_each(|(index, path)| {
             let HolderCount { all, writers } = self.count_holders(index, oracle);
-            ensure(writers == 0 || all == 1, "exclusion", || format!("{all} hold {path}, {writers} of them to write"))
+            ensure(writers == 0 || all == 1, "exclusion", || {
+                format!("{path} has {all} holders, including {writers} writers")
+            })
         })
     }
 
@@ -183,8 +185,8 @@ impl Worker<Holders> {
                         acquired = AnyGuard::Read(read);
                     }
                 }
-                // A downgraded writer writes too: it has kept its token, and still excludes
-                // writers.
+                // This is safe even after a downgrade: the read guard has the same token, and still
+                // excludes other writers.
                 _ if began_as_writer => self.write_fencing_token(acquired.guard(), GUARDED[index]).await,
                 _ => {}
             }
@@ -210,14 +212,14 @@ impl Worker<Holders> {
     /// cancelled or has failed.
     async fn downgrade(&self, write: WriteGuard) -> Option<LockGuard> {
         let token = write.fencing_token();
-        let writer = write.path().to_owned();
+        let writer_path = write.path().to_owned();
         if self.once_in(8) {
             // An operator deletes the writer's node first.
-            _ = self.client.delete(&writer).await;
+            _ = self.client.delete(&writer_path).await;
         }
         // With this scope, `check_error` tolerates injected quota and ACL errors at the writer's
         // node.
-        let scope = self.call_scope(&[&writer]);
+        let scope = self.call_scope(&[&writer_path]);
         // One call in four is dropped, after fewer than four polls.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 4, max_polls: 4 });
         match cancel_after_polls(write.downgrade(), max_polls).await {
@@ -226,7 +228,7 @@ impl Worker<Holders> {
                 self.count(counter::DOWNGRADED);
                 self.note(|| format!("goes on as {}", read.path()));
                 let has_same_token = token == read.fencing_token();
-                self.check_downgrade(&writer, has_same_token, &read);
+                self.check_downgrade(&writer_path, has_same_token, &read);
                 return Some(read);
             }
             // The writer's node is gone: its session has expired, or an operator has deleted it.
@@ -239,15 +241,19 @@ impl Worker<Holders> {
 
     /// Checks that one transaction replaced the writer's node with the reader's, and that the
     /// reader has kept the fencing token.
-    fn check_downgrade(&self, writer: &str, has_same_token: bool, read: &LockGuard) {
+    fn check_downgrade(&self, writer_path: &str, has_same_token: bool, read: &LockGuard) {
         let is_atomic = self.oracle(|oracle| {
             // The node may be gone by now, with its session.
             let Some(node) = oracle.node(read.path()) else { return true };
             let Some(transaction) = oracle.transaction(node.czxid) else { return true };
-            transaction.paths.contains(writer)
+            transaction.paths.contains(writer_path)
         });
         self.ensure(is_atomic && has_same_token, "downgrade", || {
-            format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
+            format!(
+                "{} (token {}) must replace {writer_path} atomically, and keep its token",
+                read.path(),
+                read.fencing_token()
+            )
         });
     }
 }

@@ -34,8 +34,7 @@ struct SemaphoreSpec {
     layout: SemaphoreLayout,
     /// The limit; `None` if [`LIMIT_NODE`] sets it.
     max: Option<u32>,
-    /// The parents of its nodes: first for the internal lock at which waiters queue, then for
-    /// leases.
+    /// The path of the internal lock at which waiters queue, and the parent of the lease nodes.
     parents: [&'static str; 2],
 }
 
@@ -136,7 +135,7 @@ impl Script for Holders {
 
 impl Worker<Holders> {
     fn draw_count(&self, max: u32) -> u32 {
-        u32::try_from(self.between(1, max as usize)).expect("it is at most a u32")
+        u32::try_from(self.between(1, max as usize)).expect("the count is at most `max`")
     }
 
     /// Changes the limit of `/sem/shared` at random while faults are injected. Then sets it to
@@ -173,7 +172,7 @@ impl Worker<Holders> {
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         // Every second client uses fast handover, so that both kinds contend with each other.
         let semaphore = if self.process_number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
-        // Such an acquire fails when its session ends, instead of continuing in the next one.
+        // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
@@ -227,7 +226,7 @@ impl Worker<Holders> {
             self.oracle(|oracle| held_and_limit(&assumed_holds.with_existing_node(oracle), spec_index, oracle));
         self.count_if(count == max, "got the last one");
         // "too many" names this check in the report of a failure.
-        self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
+        self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, but the limit is {max}"));
     }
 
     async fn use_lease(&self, lease: &Lease) {

@@ -7,6 +7,9 @@
 //! One item can have several nodes over time, and each is called an *entry*. Suppose that a take is
 //! cancelled after its delete. With the `exact` option, the client then *puts the item back*: it
 //! creates a new entry, with the same path and a newer `czxid`.
+//!
+//! An `exact` take also creates a *receipt* node, from which it learns its outcome if the reply is
+//! lost. Putting the item back deletes the receipt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,19 +27,22 @@ use crate::sim::recipes::queues::{ProcessRecords, SEQUENCE_DIGITS, check_put, it
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
 
+/// How long a delayed item may be overdue, because a consumer reads its clock only now and then.
+const DUE_SLACK_MS: i64 = 1_000;
+
 /// What is known of an item that a process has put, or tried to put.
 #[derive(Default)]
 pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
     pub(super) process: u32,
-    /// Whether the process allowed it to be put twice.
+    /// Whether the put used `put_again`, whose retry may create a second entry.
     pub(super) may_duplicate: bool,
     /// Its priority, or the time in milliseconds when it is due.
     pub(super) rank: i64,
     /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
-    /// The process's session count at the time of the put. A take with the same count runs in the
-    /// same session, and so must see the put.
+    /// How many sessions the process had started when the put ended. A take with the same count
+    /// runs in the same session, and so must see the put.
     pub(super) session_count: usize,
     /// The paths of its entries. There are several only if it was put more than once.
     pub(super) paths: BTreeSet<Arc<str>>,
@@ -58,10 +64,11 @@ impl Entry {
         Self { path: item.path().into(), czxid: item.id() }
     }
 
-    /// Returns whether this is the entry that a take has `read`, or a later one at its path. The
-    /// item may have been put back between the take's read and its delete.
-    fn is_same_or_recreated(&self, read: &Self) -> bool {
-        self.path == read.path && self.czxid >= read.czxid
+    /// Returns whether this is the entry that a take has `reported`, or a later one at its path. A
+    /// take reports the entry that it has read, but deletes a later one if the item was taken and
+    /// put back in between.
+    fn is_same_or_recreated(&self, reported: &Self) -> bool {
+        self.path == reported.path && self.czxid >= reported.czxid
     }
 
     /// Returns whether a later entry has been created at the same path.
@@ -89,7 +96,7 @@ pub(super) struct TakeStart {
     pub(super) last_committed: Zxid,
     /// The last zxid that the client had seen, which may be older.
     pub(super) last_seen_by_client: Zxid,
-    /// How many sessions the process had had, including the current one.
+    /// How many sessions the process had started, including the current one.
     pub(super) session_count: usize,
 }
 
@@ -147,14 +154,14 @@ impl Ledger {
 
     fn check_new_entry(&mut self, change: &Change, is_put_back: bool, oracle: &Oracle) -> Result<(), Violation> {
         let text = item_text(oracle.data_at(&change.path, change.zxid));
-        // Skip a child that holds no item. `item_text` has removed the layout's framing.
+        // The workload also creates children that are not items. Skip those.
         let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
         if !is_put_back {
             item.times_put += 1;
         }
         ensure(item.times_put <= 1 || item.may_duplicate, "put twice", || {
-            format!("{text} is there again: {:?}", item.paths)
+            format!("{text} was put more than once, at {:?}", item.paths)
         })
     }
 
@@ -169,7 +176,7 @@ impl Ledger {
         self.check_takes_match_deletions(processes, oracle)?;
         self.check_waiting_takes(processes, oracle)?;
         QUEUES.iter().try_for_each(|queue| {
-            check_none_left(oracle.children(&format!("{queue}-receipts")), "no process takes an item")
+            check_none_left(oracle.children(&format!("{queue}-receipts")), "no take still needs its receipt")
         })
     }
 
@@ -179,11 +186,11 @@ impl Ledger {
                 .deleted_by
                 .iter()
                 .any(|(deleted, deleter)| take_explains_deletion(processes, entry, *process, deleted, *deleter));
-            ensure(is_deleted, "taken", || format!("P{process} has taken {entry:?}, which it has not deleted"))?;
+            ensure(is_deleted, "taken", || format!("P{process} reports taking {entry:?}, but never deleted it"))?;
         }
         for (entry, session) in &self.deleted_by {
             let is_explained = self.is_deletion_explained(processes, entry, *session, oracle);
-            ensure(is_explained, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
+            ensure(is_explained, "lost", || format!("{entry:?} was deleted in {session}, but no take returned it"))?;
         }
         Ok(())
     }
@@ -192,12 +199,10 @@ impl Ledger {
     fn check_waiting_takes(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
         for take in processes.waiting_takes.all() {
             let queue = take.value;
-            // A delayed item gets 1 s of slack, because the consumer reads its clock only now and
-            // then.
-            let is_due = |item: &ItemRecord| queue != DELAY || item.rank + 1_000 < to_millis(take.task.now());
+            let is_due = |item: &ItemRecord| queue != DELAY || item.rank + DUE_SLACK_MS < to_millis(take.task.now());
             let has_due_item = |entry: &str| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due);
             if let Some(left) = oracle.children(queue).find(|entry| has_due_item(entry)) {
-                return Err(take.violation("liveness", format!("waits at {queue}, where {left} is")));
+                return Err(take.violation("liveness", format!("still waits at {queue}, although {left} is available")));
             }
         }
         Ok(())
@@ -226,7 +231,7 @@ impl Ledger {
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, processes: &ProcessRecords, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = processes.sessions.borrow();
-        // There is no owner if no process has seen the session connect.
+        // `owner` is the session's process, or `None` if no process has seen the session connect.
         let owner = sessions_by_process.iter().find(|(_, sessions)| sessions.contains(&session));
         let is_owner_killed_or_unknown = owner.is_none_or(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
@@ -248,7 +253,6 @@ fn take_explains_deletion(
     deleted.is_same_or_recreated(taken) && processes.sessions_of(process).contains(&deleter)
 }
 
-/// An `exact` take creates a *receipt* node, to learn its outcome after a lost reply.
 fn is_receipt(path: &str) -> bool {
     path.contains("-receipts/")
 }
@@ -276,7 +280,7 @@ impl Worker<PlainScript> {
             format!("{text} is taken {} times, and was put {} times", record.times_taken, record.times_put)
         });
         let is_due = queue != DELAY || record.rank <= to_millis(self.now());
-        self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
+        self.ensure(is_due, "due", || format!("{} was taken before it was due at {} ms", item.path(), record.rank));
 
         // For coverage, count the items that had been put back. They have an earlier node at their
         // path.
@@ -323,8 +327,9 @@ impl Worker<PlainScript> {
         self.oracle(|oracle| {
             let Some(node) = oracle.node(path) else { return false };
             let has_existed = oracle.states(path, start.last_committed, oracle.last()).iter().all(Option::is_some);
-            // The client's server may lag, and not yet have an entry that another session has put
-            // back.
+            // If another client has put the item back, this client's server may lag behind that
+            // write. The entry is certain to be visible only if this client has seen its zxid, or
+            // has created it.
             let is_own = oracle.transaction(node.czxid).is_some_and(|txn| own_sessions.contains(&txn.session));
             has_existed && (node.czxid <= start.last_seen_by_client || is_own)
         })
@@ -352,7 +357,7 @@ impl FifoOrder {
             // and put it back after this consumer has taken item 2. Item 1 then keeps its number,
             // but has a newer `czxid` (`item.id()`). Fail only if it is older by both measures.
             if sequence < last.sequence && item.id() < last.czxid {
-                process.fail("order", format!("{path} comes behind number {}, which was put later", last.sequence));
+                process.fail("order", format!("{path} was taken after entry {}, which was put later", last.sequence));
             }
         }
         self.last_taken = Some(Position { sequence, czxid: item.id() });

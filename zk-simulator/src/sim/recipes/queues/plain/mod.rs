@@ -103,7 +103,7 @@ struct PlainScript {
 
 impl Script for PlainScript {
     const CHECK: &'static str = "queue";
-    // A late write is applied after later requests of its session.
+    // Often stall a server, so that it applies a write after later requests of the same session.
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
     // One client in eight ends when its session expires, instead of starting a new session.
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
@@ -115,13 +115,14 @@ impl Script for PlainScript {
         worker.spawn(async move { shared.processes.record_sessions(process, states).await });
         let wall_clock = WallClock::default();
         for name in QUEUES {
-            // Servers delete an empty container, and a waiting take recreates it. This task stops
-            // that cycle after the faults, so that the run can become idle.
+            // A queue's node is a container: servers delete it when it is empty, and a waiting take
+            // recreates it. This task stops that cycle after the faults, so that the run can become
+            // idle.
             worker.spawn(worker.task.clone().prevent_container_deletion(name.to_owned()));
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
-            let min_consumers = usize::from(worker.shared.processes.take_in_bursts);
+            let min_consumers = if worker.shared.processes.take_in_bursts { 1 } else { 0 };
             for _ in 0..min_consumers + worker.below(3) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
@@ -338,7 +339,7 @@ impl Worker<PlainScript> {
         TakeOptions { queue, if_cancelled, is_ordered }
     }
 
-    /// Interferes as other programs and operators do.
+    /// Occasionally peeks at the next item and may delete it, or creates a child that is no item.
     async fn interfere(&self, name: &str, queue: &AnyQueue) {
         match self.below(12) {
             0 => {
