@@ -1,7 +1,7 @@
 //! Tests of the command-line flags of the `simulate` example.
 //!
-//! The example runs one simulation for each seed. `--trouble` is for how many seconds faults are
-//! injected. `--faults` limits their number, and `--digests` prints a hash of each run.
+//! The example runs one simulation for each seed. `--trouble` sets the duration of fault injection,
+//! in seconds. `--faults` limits the number of faults, and `--digests` prints a hash of each run.
 
 use std::time::Duration;
 

@@ -59,7 +59,7 @@ fn the_same_seed_gives_an_identical_run() {
     for seed in 0..sized(2, 12) {
         let [first, second] = [(); 2].map(|()| sim::run(seed, &config, &Mixed).expect("the run passes"));
 
-        assert!(first.trace.len() > 100, "there is something to compare");
+        assert!(first.trace.len() > 100, "the trace is too short for a useful comparison");
         let differs = first.trace.iter().zip(&second.trace).find(|(first, second)| first != second);
         assert_eq!(differs, None, "seed {seed}");
         assert_eq!(first.trace.len(), second.trace.len(), "seed {seed}");
@@ -145,7 +145,7 @@ fn a_run_fails_when_a_reply_or_a_transaction_exceeds_the_budget() {
 
     for mut config in [small_replies, small_transactions] {
         config.faults = Faults::NONE;
-        let failure = sim::run(1, &config, &sim::Sizes).expect_err("the nodes are larger");
+        let failure = sim::run(1, &config, &sim::Sizes).expect_err("the nodes should exceed the budget");
         assert_eq!(failure.violation.check, "budget");
     }
 }
@@ -233,14 +233,14 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
         configure: |builder| {
             let mut limits = Limits::default();
             // The limit on requests in flight adapts to the server, but never falls below this
-            // minimum. So the largest minimum turns it off.
+            // minimum. So `usize::MAX` disables the limit.
             limits.min_in_flight_requests = usize::MAX;
             builder.limits(limits)
         },
     };
 
-    // Too many replies pile up ("held replies"), and clients lose their connections or locks
-    // without a fault ("progress").
+    // The check "held replies" fails because too many replies pile up. The check "progress" fails
+    // because clients lose their connections or locks although no fault was injected.
     assert_eq!(failed_checks(0..16, &unlimited), ["held replies", "progress"].into());
     // With the limit, the same workload passes.
     run_all(0..sized(2, 8), &Config::default(), &sim::Load);
@@ -260,7 +260,8 @@ fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
     // Undoes any lowering of the limits, so holders must keep their locks with the defaults.
     let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
-    for seed in [189, 729, 886] {
+    let hardest_known_seeds = [189, 729, 886];
+    for seed in hardest_known_seeds {
         let coverage = run_all(seed..seed + 1, &Config::default(), &defaults);
         assert!(coverage.get("workload", "held throughout") > 0, "seed {seed}: {coverage}");
     }

@@ -122,7 +122,7 @@ impl EventLoop {
             }
             self.server.advance(timeout);
         }
-        panic!("the event does not come");
+        panic!("the awaited event did not occur");
     }
 
     /// Runs until the session is connected.
@@ -141,7 +141,7 @@ impl EventLoop {
 }
 
 #[test]
-fn a_lookup_outlasts_its_dials_and_is_named_as_the_slow_stage() {
+fn dials_share_a_hanging_lookup_and_the_session_reports_the_stall() {
     let mut event_loop = EventLoop::new("zk1");
     event_loop.network.lookup_hangs.store(true, SeqCst);
 
@@ -157,7 +157,7 @@ fn a_lookup_outlasts_its_dials_and_is_named_as_the_slow_stage() {
 }
 
 #[test]
-fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
+fn a_silent_address_delays_only_one_dial_and_a_hanging_lookup_adds_100_ms() {
     let mut event_loop = EventLoop::new("zk1");
 
     let delays = event_loop.connect().delay + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
@@ -186,7 +186,7 @@ fn a_loop_without_a_waker_polls_only_while_it_dials() {
 }
 
 #[test]
-fn the_servers_of_a_service_are_dialled() {
+fn a_server_listed_in_dns_srv_records_is_dialled() {
     assert_eq!(&*EventLoop::new("dns-srv://_zookeeper._tcp.example.com").connect().server.host, "listed");
 }
 
@@ -194,15 +194,15 @@ fn the_servers_of_a_service_are_dialled() {
 fn a_tls_server_is_not_dialled_for_a_bare_session() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    // A bare `Session` does no TLS. `own_tls` promises that the loop wraps each stream in TLS. But
-    // `Dialer::turn` has no way to wrap one, so it refuses even then.
+    // A bare `Session` does no TLS. `own_tls` declares that the event loop adds TLS itself, but
+    // that takes the callback of `turn_with`. So `turn` must refuse with either dialer.
     for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
         let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
         let mut pump = Pump::default();
 
         while matches!(dialer.turn(&mut pump, &mut session, Instant::ORIGIN), Next::Work) {}
 
-        let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("the link has failed") };
+        let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected LinkFailed") };
         assert!(cause.to_string().contains("the loop does not encrypt"), "{cause}");
         // No connection has reached the listener.
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
@@ -215,7 +215,7 @@ fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
         let mut pump = Pump::<TcpStream>::default();
         let began = std::time::Instant::now();
         while pump.streams().next().is_none() {
-            assert!(began.elapsed() < Duration::from_secs(30), "no stream is opened");
+            assert!(began.elapsed() < Duration::from_secs(30), "no stream was opened in time");
             // A real loop with `own_tls` would wrap the stream here. This test needs only the dial.
             dialer.turn_with(&mut pump, &mut machine, Instant::ORIGIN, |_, _, stream| Ok(stream));
             thread::yield_now();

@@ -210,7 +210,7 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     let freed = -allocation_counter::measure(|| drop(kept)).bytes_current;
 
     // A factor of 4 leaves room for spare buffer capacity. Values that pinned the large replies
-    // would free more than 14 times their own size.
+    // would free over 14 times their own size (`LARGE_BYTES / SMALL_BYTES`).
     let kept_bytes = i64::try_from(ROUNDS * SMALL_BYTES).unwrap();
     assert!((kept_bytes..4 * kept_bytes).contains(&freed), "{freed}");
 }
@@ -264,7 +264,7 @@ fn a_failed_connect_reports_the_error_of_the_stream() {
 
     assert!(matches!(next, Next::Wait { timeout: Some(_), .. }), "{next:?}");
     assert!(dials >= 1);
-    let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("it has failed") };
+    let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected LinkFailed") };
     assert_eq!(cause, DisconnectReason::Transport("connection refused".into()));
 }
 
@@ -320,7 +320,7 @@ fn the_loss_report_classifies_the_dial_error() {
         },
         Case {
             servers: "zk1",
-            // The prefix marks an error of a custom connector, which may be a proxy's refusal.
+            // With a custom connector, a proxy may have refused, so the servers need not be down.
             dial_error: Some("connector: Connection refused (os error 111)"),
             cause: "connection-failed",
             is_certain: true,
@@ -344,22 +344,24 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
     let mut session = session("zk1:2181,zk2:2181");
     let mut pump = Pump::default();
     // A new session's timer is due at once. The first turn handles it, and the second asks to dial.
-    let Next::Work = pump.turn(&mut session, server.now()) else { panic!("the session is due at once") };
+    let Next::Work = pump.turn(&mut session, server.now()) else { panic!("expected Next::Work") };
     let Next::Dial { link, server: first_server, timeout } = pump.turn(&mut session, server.now()) else {
-        panic!("a new session wants a link")
+        panic!("expected Next::Dial")
     };
     // A loose bound: the first server must not use up the time that the second one needs.
     assert!(timeout < Duration::from_secs(15), "{timeout:?}");
 
     // The dial hangs: the test neither opens a stream nor reports an error. The session's own timer
     // must end the attempt, and the session must then try the other server.
-    let Next::Wait { timeout: Some(wait), .. } = pump.turn(&mut session, server.now()) else { panic!("it waits") };
+    let Next::Wait { timeout: Some(wait), .. } = pump.turn(&mut session, server.now()) else {
+        panic!("expected Next::Wait with a timeout")
+    };
     assert!(wait <= timeout);
     server.advance(timeout);
 
     // The second server answers at once, so this also completes the handshake.
     server.run_until_dialled_and_idle(&mut session, &mut pump);
-    assert_eq!(drain_events(&mut session).connects, 1, "it is connected");
+    assert_eq!(drain_events(&mut session).connects, 1, "the session should have connected");
     assert!(session.server().is_some_and(|server| *server != first_server));
 
     // The first dial completes after all, when the session no longer wants its link.
@@ -385,11 +387,11 @@ fn a_new_request_wakes_the_loop_and_completes() {
     let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build(SEED);
     let mut pump = Pump::new(woken.clone().into());
     server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
-    assert!(client.session_ticket().is_some(), "it is connected");
+    assert!(client.session_ticket().is_some(), "the client should have connected");
     let before = woken.0.load(SeqCst);
 
     let mut created = pin!(client.create("/a", b"").send());
-    assert!(woken.0.load(SeqCst) > before, "the loop's wait has ended");
+    assert!(woken.0.load(SeqCst) > before, "the request should have woken the loop");
     server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
 
     let outcome = created.as_mut().poll(&mut Context::from_waker(Waker::noop()));

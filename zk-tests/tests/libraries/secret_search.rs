@@ -2,8 +2,8 @@
 
 use std::{error::Error, fmt::Debug};
 
-/// The length of the pieces of a secret that count as a leak. The pieces overlap by half, so any 11
-/// consecutive bytes contain one.
+/// The length of the pieces of a secret that count as a leak. A piece starts at every fourth byte,
+/// so any 8 + 3 consecutive bytes of the secret contain a whole piece.
 const MIN_LEAK_BYTES: usize = 8;
 
 /// The text that a program could print.
@@ -29,7 +29,7 @@ impl Printed {
     #[track_caller]
     pub(crate) fn add_expected_error<T>(&mut self, result: Result<T, impl Error>) {
         match result {
-            Ok(_) => panic!("it should have failed"),
+            Ok(_) => panic!("expected an error, got Ok"),
             Err(error) => self.add_error(&error),
         }
     }
@@ -43,7 +43,7 @@ impl Printed {
 /// Returns whether a text shows a part of a secret: as it is, as a list of numbers, or in
 /// hexadecimal.
 pub(crate) fn leaks_secret(text: &str, secret: &[u8]) -> bool {
-    assert!(secret.len() >= MIN_LEAK_BYTES, "it is too short to be searched for");
+    assert!(secret.len() >= MIN_LEAK_BYTES, "the secret is too short to search for");
     // Without whitespace, `{:?}` and `{:#?}` print the items of a list alike.
     let dense: String = text.chars().filter(|c| !c.is_whitespace()).collect::<String>().to_lowercase();
     secret.windows(MIN_LEAK_BYTES).step_by(MIN_LEAK_BYTES / 2).any(|piece| {
@@ -66,5 +66,6 @@ fn a_secret_is_found_however_it_is_printed() {
     ] {
         assert!(leaks_secret(&text, secret), "{text}");
     }
+    // These fragments are too short to count. The numbers are the bytes of "swo".
     assert!(!leaks_secret("a sword, a fish, and 115, 119, 111", secret));
 }

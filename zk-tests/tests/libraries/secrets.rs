@@ -1,9 +1,8 @@
 //! Secrets do not leak: the tests give a secret to every input that takes one, let everything fail
 //! that can, and search everything that a program could print or trace.
 //!
-//! Each test is named after the secret or input that it covers. It collects debug output and error
-//! messages in a [`Printed`], and searches that for pieces of the secret: as text, as a list of
-//! bytes, and in hexadecimal.
+//! Each test collects debug output and error messages in a [`Printed`], and searches that for
+//! pieces of the secret: as text, as a list of bytes, and in hexadecimal.
 #![cfg(unix)]
 
 use std::{
@@ -128,7 +127,7 @@ async fn print_failed_calls(printed: &mut Printed, server: &TestServer, client: 
 }
 
 #[test]
-fn credentials_of_a_scheme() {
+fn auth_credentials_do_not_leak() {
     let server = TestServer::start().unwrap();
     let mut printed = Printed::default();
     let known = AuthInfo::digest("bob", SECRET);
@@ -147,7 +146,7 @@ fn credentials_of_a_scheme() {
 }
 
 #[test]
-fn a_password_of_sasl() {
+fn a_sasl_password_does_not_leak() {
     let mut printed = Printed::default();
     let login = Arc::new(DigestMd5::new("bob", SECRET));
     let without_sasl = TestServer::builder();
@@ -186,7 +185,7 @@ fn a_password_of_sasl() {
 }
 
 #[test]
-fn a_password_of_a_session() {
+fn a_session_password_does_not_leak() {
     let server = TestServer::start().unwrap();
     let mut printed = Printed::default();
     let password = block_on(async {
@@ -212,7 +211,7 @@ fn a_password_of_a_session() {
 }
 
 #[test]
-fn credentials_in_a_file() {
+fn credentials_in_json_do_not_leak() {
     let mut printed = Printed::default();
     for text in [
         format!("\"digest:bob:{SECRET}\""),
@@ -229,7 +228,7 @@ fn credentials_in_a_file() {
 }
 
 #[test]
-fn a_password_in_a_connect_string() {
+fn a_password_in_a_connect_string_does_not_leak() {
     let mut printed = Printed::default();
     for servers in ["{}@zk1", "bob:{}@zk1:2181/app", "zookeeper://bob:{}@zk1:2181,zk2:2181", "zk2,bob:{}@zk1:port"] {
         let servers = servers.replace("{}", SECRET);
@@ -242,7 +241,7 @@ fn a_password_in_a_connect_string() {
 }
 
 #[test]
-fn a_private_key() {
+fn a_private_key_does_not_leak() {
     struct Case<'a> {
         server: &'a TestServer,
         trusted: &'a Authority,
@@ -282,7 +281,7 @@ fn a_private_key() {
 }
 
 #[test]
-fn the_password_of_a_key_store() {
+fn a_key_store_password_does_not_leak() {
     // `SECRET` is the password of these files.
     let file = crate::tls::support::fixture_path;
     let trusting = || Tls::builder().roots_file(file("root.pem"));
@@ -356,7 +355,7 @@ fn with_each_char_removed(text: &str) -> impl Iterator<Item = String> {
 }
 
 #[test]
-fn settings_in_toml_and_json() {
+fn secrets_in_toml_and_json_settings_do_not_leak() {
     let mut printed = Printed::default();
     // `@` stands for the secret.
     let text =
@@ -375,7 +374,7 @@ fn settings_in_toml_and_json() {
 }
 
 #[test]
-fn settings_in_properties() {
+fn secrets_in_java_properties_do_not_leak() {
     let mut printed = Printed::default();
     for text in
         with_each_char_removed("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041")
@@ -397,7 +396,7 @@ fn settings_in_properties() {
 }
 
 #[test]
-fn settings_in_jaas() {
+fn secrets_in_jaas_files_do_not_leak() {
     let mut printed = Printed::default();
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     for password in ["\"@\"", "@", "'@'", "\"${@}\"", "a @", "a;@", "\"a\"@\"\""] {
@@ -410,7 +409,7 @@ fn settings_in_jaas() {
 }
 
 #[test]
-fn settings_in_variables() {
+fn secrets_in_environment_variables_do_not_leak() {
     let mut printed = Printed::default();
     for (name, value) in [
         ("ZK_AUTH", "@"),

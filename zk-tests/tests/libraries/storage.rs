@@ -1,4 +1,4 @@
-//! Files of real servers, read by `zk_proto::storage`.
+//! Tests that `zk_proto::storage` rebuilds a real server's tree from its logs and snapshots.
 
 use std::{
     collections::BTreeMap,
@@ -57,7 +57,7 @@ fn any_snapshot_with_the_later_log_records_rebuilds_the_tree() {
     if skip::without_server() {
         return;
     }
-    // A snapshot is due after at most about 40 transactions, and the loop below makes 100.
+    // A snapshot is due after at most about 40 transactions, and the loop makes 30 * 3 + 10 = 100.
     let server = Builder::new().system_property("zookeeper.snapCount", "40").start().unwrap();
     let client = connect(&server);
     for round in 0..30 {
@@ -147,8 +147,7 @@ fn connect(server: &Server) -> Client {
 /// The data, ACL and stat of each node, by path.
 type Nodes = BTreeMap<String, (Vec<u8>, Vec<Acl>, Stat)>;
 
-/// Returns all nodes as a client sees them, except `/zookeeper`, because servers change its counts
-/// themselves.
+/// Returns all nodes as a client sees them, except `/zookeeper`, which servers modify on their own.
 fn fetch_nodes(client: &Client) -> Nodes {
     let mut nodes = Nodes::new();
     let mut waiting = vec!["/".to_string()];

@@ -105,7 +105,7 @@ impl VirtualServer {
                 _ => return,
             }
         }
-        panic!("no link is dialled");
+        panic!("the machine never asked to dial");
     }
 
     pub(crate) fn dial(&self, behaviour: StreamBehaviour) -> Stream {
@@ -137,7 +137,7 @@ impl VirtualServer {
                     dials += 1;
                     pump.open(link, self.dial(behaviour));
                 }
-                // A stream that would have blocked is ready the next time.
+                // Bytes are still unsent. Writes block only briefly, so retry.
                 Next::Wait { write: true, .. } => {}
                 Next::Wait { .. } if waits < IDLE_WAITS => waits += 1,
                 next => return RunOutcome { next, dials },

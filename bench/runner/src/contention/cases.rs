@@ -33,7 +33,7 @@ pub(crate) struct Case {
 pub(crate) enum Variant {
     /// This project's recipe.
     Recipe,
-    /// A few plain calls that handle no fault.
+    /// A minimal implementation: a few client calls, without fault handling.
     Baseline,
     /// One request per write, for comparison with `WriteBatcher`.
     Plain,

@@ -1,5 +1,5 @@
-//! The workload `contention`: workers that compete for a recipe on a real server, a round trip of
-//! 10 ms away.
+//! The workload `contention`: workers that compete for a recipe on a real server, with a round-trip
+//! time of 10 ms.
 //!
 //! Each of the [`cases`] is a recipe with one set of options. Its *variants* are implementations
 //! to compare, such as ours and Curator's. Each variant runs once per number of workers, in a new
@@ -31,8 +31,8 @@ use crate::{
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
-/// The warm-up begins after one operation per worker, or after this time. A hundred workers that
-/// each list a long queue are slow to start.
+/// Before their warm-up, `n` workers get at most this long to complete `n` operations. That can be
+/// slow, for example if a hundred workers each list a long queue.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a case runs before its first measurement, to warm up the server's JVM.
@@ -43,6 +43,9 @@ const SERVER_WARM_UP: Duration = Duration::from_secs(6);
 const WARM_UP: Duration = Duration::from_millis(500);
 const WARM_UP_PER_WORKER: Duration = Duration::from_millis(30);
 const MEASURED_TIME: Duration = Duration::from_secs(2);
+
+/// Workers beyond this number do not extend the warm-up.
+const MAX_WARM_UP_WORKERS: usize = 100;
 
 /// How often the runner checks whether a queue runs low.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -95,7 +98,8 @@ impl Bench {
                     continue;
                 }
             };
-            if measured.is_empty() {
+            let is_first_variant = measured.is_empty();
+            if is_first_variant {
                 self.warm_server_up(case, variant, &program)?;
             }
             let samples = self.measure_variant(case, variant, &program, options)?;
@@ -158,7 +162,7 @@ impl Bench {
     fn run(&self, command: &mut Command, count: usize, queue_len: Option<u64>, time: Duration) -> Result<Throughput> {
         let mut workers = Workers::start(command)?;
         self.wait(&mut workers, START_TIMEOUT, Some(count as u64))?;
-        let warm_up = WARM_UP + WARM_UP_PER_WORKER * count.min(100) as u32;
+        let warm_up = WARM_UP + WARM_UP_PER_WORKER * count.min(MAX_WARM_UP_WORKERS) as u32;
         // A queue must not run empty: the warm-up ends at 30 % of it, and the measurement at 80 %.
         let first = self.wait(&mut workers, warm_up, queue_len.map(|len| len / 10 * 3))?;
         let last = self.wait(&mut workers, time, queue_len.map(|len| len / 10 * 8))?;

@@ -158,19 +158,18 @@ fn draw_panel(case: &Case, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let right = PANEL_WIDTH - 20.0;
     let top = 32.0;
     let bottom = PANEL_HEIGHT - 30.0;
-    // A decade is an exponent of ten: rates from 30 to 4,000 give an axis from decade 1 to decade
-    // 4.
-    let decades = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
-    let first_decade = decades().fold(f64::MAX, f64::min).floor();
-    let last_decade = decades().fold(first_decade + 1.0, f64::max).ceil();
+    // For example, rates from 30 to 4,000 give an axis from 10^1 to 10^4.
+    let exponents = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
+    let min_exponent = exponents().fold(f64::MAX, f64::min).floor();
+    let max_exponent = exponents().fold(min_exponent + 1.0, f64::max).ceil();
     let most_workers = case.workers.iter().copied().fold(1, usize::max);
     let x_of = |workers: usize| left + (right - left) * (workers as f64).log10() / (most_workers as f64).log10();
-    let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - first_decade) / (last_decade - first_decade);
+    let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - min_exponent) / (max_exponent - min_exponent);
 
     _ = write!(svg, "<text x=\"{left}\" y=\"18\">{}</text>", case.title);
     // A labelled grid line at each power of ten.
-    for decade in first_decade as i32..=last_decade as i32 {
-        let rate = 10_f64.powi(decade);
+    for exponent in min_exponent as i32..=max_exponent as i32 {
+        let rate = 10_f64.powi(exponent);
         let y = y_of(rate);
         _ = write!(svg, "<line class=\"grid\" x1=\"{left}\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\"/>");
         _ = write!(

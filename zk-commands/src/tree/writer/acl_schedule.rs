@@ -8,13 +8,13 @@
 //!   data. If a secret is overwritten with public data, the ACL must change after the data. No
 //!   transaction can change both at once, because a transaction cannot contain `setACL`.
 //!
-//! So while the command writes, each node has its old ACL, its final ACL, or only those entries of
-//! the final ACL that add no reader. If that does not let the command finish, the node also gets a
-//! [*temporary entry*](Grants::with_temporary_entry) for the command, which the last writes remove.
-//! An ACL with such an entry is an *interim* ACL.
+//! So while the command writes, each node has an ACL that leaks nothing: the old one, the final one
+//! or, if both would leak, the final one without its new readers. If that ACL does not let the
+//! command finish, the node also gets a [*temporary entry*](Grants::with_temporary_entry) for the
+//! command, which the last writes remove. An ACL with such an entry is an *interim* ACL.
 //!
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
-//! every node, and no other client has access that neither ACL gives it.
+//! every node, and other clients have only access that the old or the final ACL gives them.
 
 use std::{collections::BTreeSet, rc::Rc, slice};
 
@@ -65,8 +65,8 @@ impl WritePlan<'_> {
         for update in updates {
             // `WRITE` to replace the node's data, `CREATE` and `DELETE` for its children.
             let needed = self.needed_perms(&update.final_request.path, parents);
-            let is_denied = denied.contains(&*update.final_request.path);
-            match update.timing(&grants, needed, is_denied) {
+            let old_acl_denies_writes = denied.contains(&*update.final_request.path);
+            match update.timing(&grants, needed, old_acl_denies_writes) {
                 Timing::Before => schedule.before.push(update.final_request),
                 Timing::After => schedule.after.push(update.final_request),
                 Timing::AfterInterim(safe_entries) => {
@@ -127,14 +127,13 @@ enum SafeAcl {
 impl AclUpdate {
     /// Chooses a timing that lets the command write, and shows no client data that it may not see.
     ///
-    /// `needed` has the permissions that the plan's writes need on the node. `is_denied` tells
-    /// whether the old ACL lacks one of them.
-    fn timing(&self, grants: &Grants, needed: Perms, is_denied: bool) -> Timing {
+    /// `needed` has the permissions that the plan's writes need on the node.
+    fn timing(&self, grants: &Grants, needed: Perms, old_acl_denies_writes: bool) -> Timing {
         let old_acl = &*self.old_acl;
         let final_acl = &*self.final_request.acl;
         match self.safe_acl(needed) {
             // The old ACL is safe and allows the writes, so it can stay until the end.
-            SafeAcl::Both | SafeAcl::OnlyOld if !is_denied => Timing::After,
+            SafeAcl::Both | SafeAcl::OnlyOld if !old_acl_denies_writes => Timing::After,
             // The final ACL is safe and allows the writes, so it can be set at once.
             SafeAcl::Both | SafeAcl::OnlyFinal if grants.allows(final_acl, needed) => Timing::Before,
             // No safe ACL allows the writes, so a safe one gets a temporary entry.
@@ -142,8 +141,8 @@ impl AclUpdate {
             SafeAcl::OnlyOld => Timing::AfterInterim(old_acl.to_vec()),
             // Only the clients that may read under both ACLs keep their access during the writes.
             SafeAcl::Neither => {
-                let shared = final_acl.iter().filter(|entry| !reveals_more(slice::from_ref(entry), old_acl));
-                Timing::AfterInterim(shared.cloned().collect())
+                let adds_reader = |entry: &Acl| reveals_more(slice::from_ref(entry), old_acl);
+                Timing::AfterInterim(final_acl.iter().filter(|entry| !adds_reader(entry)).cloned().collect())
             }
         }
     }

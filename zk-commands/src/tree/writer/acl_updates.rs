@@ -102,10 +102,9 @@ impl WritePlan<'_> {
 
     /// Fails with `NoAuth` unless a temporary entry on each of `paths` can be removed again.
     ///
-    /// An interrupted command leaves the entry behind, and only `zk mirror` can repair that. Unless
-    /// `--no-acl` is given, its next run compares the ACL of every node in its tree with the
-    /// source. Other commands have no ACL for these nodes, so they could not tell which one to
-    /// restore.
+    /// An interrupted command leaves the entry behind, and the plan has no ACL for these nodes, so
+    /// a second run would not know which ACL to restore. The exception is `zk mirror` without
+    /// `--no-acl`, because each run compares the ACL of every node in its tree with the source.
     fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
         let mirrors_acls = self.write_options.is_mirror && !self.write_options.no_acl;
@@ -182,17 +181,19 @@ impl WritePlan<'_> {
         };
         for (update, result) in pipelined(first_by_acl.into_values(), send_test) {
             match result {
-                // `InvalidAcl` rejects the old ACL in the test, so the test is inconclusive. Carry
-                // on: if the permission is missing, the real `setACL` will fail.
+                // `InvalidAcl` means that the server rejected the old ACL itself, which says
+                // nothing about the permission. Continue anyway: if the permission is missing, the
+                // real `setACL` will fail.
                 Ok(_) | Err(Error::Server(ErrorCode::BadVersion | ErrorCode::InvalidAcl)) => {}
-                // As with a read, it does not matter whether the server has processed the test.
+                // The test changes nothing, so `ReadError` omits the warning that the request may
+                // have been applied.
                 Err(error) => return Err(failure_at(self.session, &update.final_request.path, ReadError(error))),
             }
         }
         Ok(())
     }
 
-    /// Prints a note if a final ACL grants all clients more than the old one.
+    /// Prints a note if a final ACL grants `world:anyone` more than the old ACL does.
     fn note_opened_nodes(&self, updates: &[AclUpdate]) {
         let chroot = self.session.client.root();
         let mut opened = OpenedNodes::default();

@@ -48,7 +48,7 @@ impl ChildChanges {
 }
 
 impl<'a> WritePlan<'a> {
-    /// Checks the whole plan, in which counters may advance by `max_counter_steps` in all.
+    /// Checks the whole plan. `max_counter_steps` limits the total steps of all counters.
     pub(crate) fn check(self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
         self.check_all(max_counter_steps).map_err(with_nothing_changed_note)
     }
@@ -70,7 +70,8 @@ impl<'a> WritePlan<'a> {
     }
 
     /// Fails if the plan deletes a node, but not all of its children. This is separate from
-    /// `check`, because `zk mirror --follow` tolerates such children: they may disappear later.
+    /// `check`, because `zk mirror --follow` tolerates the remaining children, which may disappear
+    /// later.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
         let parents = self.changes_by_parent().map_err(with_nothing_changed_note)?;
         for (path, stat) in &self.deletions {
@@ -135,7 +136,8 @@ impl<'a> WritePlan<'a> {
         // Deletions that run after the writes free their space too late to help.
         if self.deletes_first() {
             for (path, stat) in &self.deletions {
-                growth.add(path, Some(size(stat.data_length)), None);
+                let new_size = None;
+                growth.add(path, Some(size(stat.data_length)), new_size);
             }
         }
         growth
@@ -158,16 +160,15 @@ impl<'a> WritePlan<'a> {
     /// of a new node is missing or ephemeral.
     fn find_denied_nodes(&self, parents: &ChangesByParent) -> Result<BTreeSet<String>, Failure> {
         let candidates = self.paths_needing_trial(parents);
-        // First test many nodes in each trial. To test `DELETE`, create a child and delete it
-        // again. Deleting an existing child could fail the whole batch with `NotEmpty`.
+        // First pass: one trial for each batch of nodes. It tests `DELETE` on a temporary child,
+        // because deleting an existing child could fail the whole batch with `NotEmpty`.
         let suspects = trial::items_of_refused_batches(self.session, &candidates, |path| {
             trial_ops(path, self.needed_perms(path, parents), ChildToDelete::Temporary)
         })?;
 
-        // Then test each node of the refused batches on its own. This time, test `DELETE` on an
-        // existing child if possible. Otherwise a node could fail for lack of `CREATE`, although
-        // the plan only deletes below it. `NotEmpty` does no harm here, because the server checks
-        // permissions first.
+        // Second pass: one trial for each node of a refused batch. It tests `DELETE` on an existing
+        // child if possible, because a temporary child requires `CREATE`, which the plan may not
+        // need. `NotEmpty` does no harm here, because the server checks permissions first.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             let child = deleted_child.map_or(ChildToDelete::Temporary, ChildToDelete::Existing);

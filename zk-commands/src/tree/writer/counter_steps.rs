@@ -3,8 +3,8 @@
 //! No request sets a counter. A *step* raises it by one: it creates and deletes a child in one
 //! transaction, so no client ever lists that child, and no interruption leaves it behind.
 //!
-//! The `WritePlan` methods here predict each counter and the steps that it lacks.
-//! `advance_counters` then takes these steps.
+//! The `WritePlan` methods here predict each counter of the copy, and how many steps it is behind
+//! the source's counter. `advance_counters` then takes these steps.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -30,9 +30,9 @@ use crate::{
 
 /// The target size of a transaction in the servers' log. A transaction has at least one step.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// `pipelined_by_size` allows 4 MiB in flight. Overstating each size by this factor lowers that to
-/// eight full transactions.
-const WINDOW_WEIGHT: usize = 16;
+/// `pipelined_by_size` allows 4 MiB in flight. It is given each transaction's size times this
+/// factor, so that only 4 MiB / (16 * 32 KiB) = 8 full transactions are in flight.
+const IN_FLIGHT_SIZE_FACTOR: usize = 16;
 /// With this many steps or more, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
 
@@ -72,8 +72,8 @@ impl CounterGap {
 
 impl WritePlan<'_> {
     /// Predicts each node's counter after the plan's creates, but before any steps. Returns `None`
-    /// for missing nodes and for the servers' own, such as `/zookeeper`. `paths` are relative to
-    /// the chroot.
+    /// for missing nodes and for reserved ones, such as `/zookeeper`. `paths` are relative to the
+    /// chroot.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
         self.plan_pending_nodes().map_err(with_nothing_changed_note)?;
         let parents = self.changes_by_parent().map_err(with_nothing_changed_note)?;
@@ -97,7 +97,8 @@ impl WritePlan<'_> {
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
         let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, planned_creates(path))).collect();
         // On ClickHouse Keeper, `cversion` also counts data changes of children. `Counter::read`
-        // subtracts those up to this zxid, so it must be from before the `Stat`s are read.
+        // subtracts the changes made up to this zxid. Take the zxid before reading the `Stat`s, so
+        // that they include all those changes.
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         // Only the `Stat` is needed. Unlike `exists`, `getACL` also works with only the `ADMIN`
@@ -161,7 +162,7 @@ pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -
     let transactions = counter_gaps.iter().flat_map(CounterGap::split_into_transactions);
     let send = |gap: &CounterGap| {
         let multi = session.without_chroot.multi().ops(gap.ops());
-        let weighted_bytes = gap.log_bytes() * WINDOW_WEIGHT;
+        let weighted_bytes = gap.log_bytes() * IN_FLIGHT_SIZE_FACTOR;
         (weighted_bytes, multi.timeout(session.request_timeout).send())
     };
     let step_count = total_steps(counter_gaps);

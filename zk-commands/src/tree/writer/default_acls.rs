@@ -4,12 +4,12 @@
 //! every client could read it, however well `/secrets` is protected. To prevent that, such a node
 //! gets the first of these that applies:
 //!
-//! 1. An ACL for the creator only, if the default ACL is Kafka's and would expose a
-//!    [private node](PrivateNodes).
+//! 1. A creator-only ACL, if the node is [private](PrivateNodes) and the settings select Kafka's
+//!    default ACL (`zookeeper.set.acl`), which lets all clients read.
 //! 2. The default ACL of the settings.
-//! 3. The ACL of the nearest existing ancestor within the target tree. This does not apply with
-//!    `--no-acl`, nor if the plan has an ACL from the source for that ancestor or for a node in
-//!    between.
+//! 3. The ACL of the nearest existing ancestor within the target tree. `--no-acl` disables this
+//!    rule. Inheritance also stops at any node, including that ancestor, that gets an ACL from the
+//!    source.
 //! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
 //!
 //! A node is *private* if Kafka stores secrets at its path, or if its nearest existing ancestor is
@@ -84,7 +84,7 @@ impl WritePlan<'_> {
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
         for write in &mut self.writes {
             match &write.acl {
-                // The ACL that a parent is about to get decides whether its children are private.
+                // Parents come first. A parent's planned ACL decides if its children are private.
                 Some(acl) if parents.contains_key(&*write.path) => private.record_acl(&write.path, acl),
                 None if write.is_create() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
                 Some(_) | None => {}
@@ -129,6 +129,7 @@ impl WritePlan<'_> {
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
                     warn_of_open_nodes_below(path);
                 }
+                // The ACL is complete: the server has hidden none of its password hashes.
                 Ok((acl, _)) if !may_be_masked_for(self.session, &acl) => {
                     inheritable.insert(path.into(), acl.into());
                 }

@@ -199,8 +199,8 @@ fn find_trial_node(session: &Session, root: &str) -> Result<String, Failure> {
 fn trial_operations(node: &str, entry: &Acl) -> Vec<Op<'static>> {
     let mut acl = vec![Acl { perms: Perms::ALL, id: entry.id.clone() }];
     if has_scheme(entry, "world") {
-        // If the server drops the `world` entry, the write must fail. Without a second entry, the
-        // ACL would be empty then, and ClickHouse Keeper treats an empty ACL as open.
+        // The trial detects a dropped `world` entry by a refused write. But dropping the only entry
+        // would leave an empty ACL, which ClickHouse Keeper treats as open. So add a second entry.
         acl.push(unmatchable_entry());
     }
     let create = Op::Create(Create2 { acl: Some(&acl), ..Create2::new(node, b"") });

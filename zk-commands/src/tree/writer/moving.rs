@@ -1,13 +1,13 @@
 //! Executes the plan of `zk mv`, which copies a tree and deletes the source. A small tree moves in
 //! one transaction; a large one is copied first and then deleted in batches.
 //!
-//! Suppose another client changes a source node's ACL after the node was copied. A versioned delete
-//! still succeeds, and the change is lost. The same can happen if the node was recreated, or its
-//! [sequence counter](crate::tree::counters) has advanced. So the move checks twice:
+//! Suppose that another client changes a source node's ACL after the node was copied. A versioned
+//! delete still succeeds, and the change is lost. The same can happen if the node was recreated, or
+//! its [sequence counter](crate::tree::counters) has advanced. So the move checks twice:
 //!
 //! 1. Directly before deleting, it reads each node's `Stat`, and stops if the node has changed.
-//! 2. The deleting `multi` first *empties* each node with `setData`, only to get its final `Stat`.
-//!    A change that shows up here is already lost, but the move can report it.
+//! 2. The deleting `multi` first *empties* each node with `setData`, because that returns a `Stat`
+//!    and `delete` does not. A change that this `Stat` shows is already lost, but can be reported.
 
 use std::collections::{HashMap, HashSet};
 
@@ -115,16 +115,15 @@ impl<'a> Move<'a> {
         // Check the whole source first, so that a change during the copy stops the move before
         // anything is deleted. Each batch is checked again below.
         self.check_unchanged(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
-        let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
+        let max_bytes_per_node = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
         // If the request limit is low, stay well below it.
         let batch_bytes = DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2);
         // Each node takes two operations: `setData` and `delete`.
-        let batch_len = (batch_bytes / largest).clamp(1, bulk::BATCH_OPERATIONS / 2);
+        let batch_len = (batch_bytes / max_bytes_per_node).clamp(1, bulk::BATCH_OPERATIONS / 2);
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
-            // `check` covers only Ctrl-C in the shell. Other signals end the process, and no
-            // further batch may start meanwhile.
+            // Start no further batch while a signal handler is ending the process.
             interrupt::park_if_process_is_ending();
             self.commit_with_deletion(nodes, Vec::new())?;
             progress.advance(nodes.len() as u64);
@@ -140,7 +139,7 @@ impl<'a> Move<'a> {
         let writable: Vec<_> = nodes.iter().filter(|(path, _)| is_writable(path)).collect();
         let mut ops = preceding_ops;
         let first_set_data = ops.len();
-        // Parents first, so that no `Stat` shows what this transaction does below the node.
+        // Parents come first, so that a parent's `Stat` is taken before its children change.
         ops.extend(writable.iter().map(|(path, stat)| Op::set_data(path.as_str(), b"", stat.version)));
         for (path, stat) in nodes.iter().rev() {
             // Emptying a node raises its version by one.
@@ -204,13 +203,15 @@ impl<'a> Move<'a> {
     /// Returns whether a source node still has the `czxid`, ACL and sequence counter that it had
     /// when it was copied.
     fn has_unchanged_metadata(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
-        // `cversion` is creates plus deletes of children, and `num_children` is creates minus
-        // deletes. So their sum is twice the creates, and the move's own deletes do not change it.
+        // The sequence counter is the number of children ever created. `cversion` is creates plus
+        // deletes, and `num_children` is creates minus deletes. So their sum is twice the counter,
+        // and the move's own deletes do not change it.
         let doubled_counter = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
         let emptied_children = self.emptied_children.get(path.as_str()).copied().unwrap_or(0);
         let increase = doubled_counter(now).wrapping_sub(doubled_counter(copied));
-        // On Keeper, each child that the move has emptied may have added one.
-        is_same_node_and_acl(copied, now) && (0..=emptied_children).contains(&increase)
+        // On ZooKeeper, this allows only 0. On Keeper, each emptied child may have added 1.
+        let allowed_increase = 0..=emptied_children;
+        is_same_node_and_acl(copied, now) && allowed_increase.contains(&increase)
     }
 }
 

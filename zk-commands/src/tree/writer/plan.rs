@@ -53,7 +53,7 @@ pub(crate) struct WritePlan<'a> {
     pub(super) uses_kafka_acl: bool,
     /// The server path of the target tree.
     pub(super) root: String,
-    /// The quotas above and in the target, with the limits that hold while the command writes.
+    /// The quotas in the target tree and on its ancestors, as they apply during the writes.
     pub(crate) quotas: Vec<Quota>,
     /// The nodes to create or overwrite, parents first.
     pub(super) writes: Vec<NodeWrite>,
@@ -168,7 +168,7 @@ impl<'a> WritePlan<'a> {
         self.pending.extend(parents);
     }
 
-    /// Adds a node, after its parent.
+    /// Adds a node. Callers must add parents before their children.
     pub(crate) fn add(&mut self, node: Node) -> Result<(), Failure> {
         // `/` always exists, so it is skipped and not treated as a conflict.
         if node.path == "/" && !self.write_options.overwrite {
@@ -194,8 +194,8 @@ impl<'a> WritePlan<'a> {
         }
     }
 
-    /// Like [`add`](Self::add), but leaves out the servers' own nodes, which other programs export
-    /// with the rest of an ensemble.
+    /// Like [`add`](Self::add), but skips reserved nodes such as `/zookeeper` instead of failing,
+    /// because the exports of other tools contain them.
     pub(crate) fn add_unless_reserved(&mut self, node: Node) -> Result<(), Failure> {
         if !self.is_reserved(&node.path) {
             return self.add(node);
@@ -300,8 +300,8 @@ impl<'a> WritePlan<'a> {
             if !is_overwritten {
                 continue;
             }
-            // Replacing data needs the `Stat`. If the data is too large or may not be read,
-            // `getACL` has to supply it: that returns no data, and `ADMIN` permits it too.
+            // Replacing data needs the node's version. If `getData` failed, get the `Stat` from
+            // `getACL`, which has a small reply and accepts `ADMIN` in place of `READ`.
             let needs_stat = !node.keeps_data && !has_stat;
             if node.acl.is_some() || needs_stat {
                 needs_get_acl.push((index, node));
@@ -331,10 +331,10 @@ impl<'a> WritePlan<'a> {
                 Ok(Some(ExistingNode { stat, acl: open_if_empty(acl), has_same_data }))
             }
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
-            // Only the `Stat` is needed, and before 3.8.4, `exists` needs no permission.
+            // Only the `Stat` is needed, so try `exists`: before 3.8.4, it needs no permission.
             Err(Error::Server(ErrorCode::NoAuth)) if node.acl.is_none() => {
                 let exists = self.session.without_chroot.exists(&node.path);
-                let stat = self.session.read(exists).map_err(|error| error.0)?;
+                let stat = self.session.read(exists).map_err(|ReadError(error)| error)?;
                 Ok(stat.map(|stat| ExistingNode { stat, ..ExistingNode::default() }))
             }
             Err(error) => Err(error),
@@ -345,7 +345,7 @@ impl<'a> WritePlan<'a> {
     fn plan_write(&mut self, node: Node, existing: Option<ExistingNode>) -> Result<(), Failure> {
         let is_planned = self.write_index_by_path.contains_key(&*node.path);
         if existing.is_some() || is_planned {
-            // Such a node, a missing parent for example, changes nothing if it exists.
+            // A node without data or an ACL to set, as from `add_parents`, is no conflict.
             let only_has_to_exist = node.keeps_data && node.acl.is_none();
             if only_has_to_exist {
                 return Ok(());

@@ -12,9 +12,9 @@ use crate::{
     runtime::Wait,
 };
 
-/// The size of a `multi` with one `setData`, without path and data: the request's header (8), the
-/// operation's (9), two lengths and the version (12), and the end (9). A create has the mode in
-/// place of the version.
+/// The size of a `multi` with one `setData`, without path and data: the request header (8), the
+/// operation header (9), two lengths and the version (12), and the terminating header (9). It also
+/// applies to a create, which has its mode in place of the version.
 const MULTI_OVERHEAD_BYTES: usize = 38;
 
 impl WritePlan<'_> {
@@ -51,7 +51,7 @@ impl WritePlan<'_> {
     }
 }
 
-/// Returns the size of the request that writes a node alone.
+/// Returns the size of a request that writes only this node.
 pub(super) fn request_bytes(write: &NodeWrite) -> usize {
     let acl = write.acl.as_deref();
     match write.existing {
@@ -61,7 +61,7 @@ pub(super) fn request_bytes(write: &NodeWrite) -> usize {
     }
 }
 
-/// Returns the size of the request that creates a node alone.
+/// Returns the size of a request that creates only this node.
 pub(crate) fn create_bytes(path: &str, data_bytes: usize, acl: Option<&[Acl]>) -> usize {
     MULTI_OVERHEAD_BYTES + path.len() + data_bytes + acl.map_or_else(|| acl_bytes(&Acl::open()), acl_bytes)
 }

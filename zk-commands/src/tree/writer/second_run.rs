@@ -35,19 +35,20 @@ impl ImportedNode<'_> {
     /// Returns whether a second run has the permissions that it needs on this node. `has` tells
     /// whether the run has the given permissions.
     ///
-    /// Without `ADMIN`, the server hides password hashes, so the ACL seems to differ from the
-    /// file's.
+    /// The server hides password hashes from a run without `ADMIN`. An ACL with hashes then seems
+    /// to differ from the one in the import file. The run tolerates that difference only on a node
+    /// for which it has nothing else to write.
     fn permits_second_run(&self, has: impl Fn(Perms) -> bool) -> bool {
         // With `ADMIN`, the run can grant itself any permission with a temporary ACL entry.
         if has(Perms::ADMIN) {
             return true;
         }
-        // Without a skipped counter, the run only has to see that the node is up to date. It has
-        // nothing to write there, and so ignores hidden hashes.
+        // The run has nothing to write here, and only reads the node to compare it.
         if !self.has_skipped_counter {
             return has(Perms::READ);
         }
-        // With a counter to advance, hidden hashes make the run set the ACL, which needs `ADMIN`.
+        // The run must advance the counter. If the ACL has hashes, the run also tries to set the
+        // ACL, and fails for lack of `ADMIN`.
         let has_hashes = self.acl.iter().any(|entry| has_scheme(entry, "digest") || has_scheme(entry, "auth"));
         has(Perms::READ | Perms::CREATE | Perms::DELETE) && !has_hashes
     }

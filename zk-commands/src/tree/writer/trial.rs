@@ -47,10 +47,10 @@ pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
 
-/// Returns an ACL version for the trial of a `setACL`, which cannot be part of a `multi`. That
-/// request is sent alone, and this version makes it fail. The server checks permissions first, so
-/// `BadVersion` means that it is allowed. The result is 2^30 away from `version`, so the node will
-/// not reach it soon.
+/// Returns an ACL version that is 2^30 away from `version`, so the node will not reach it soon.
+///
+/// A `multi` cannot contain `setACL`. To test a `setACL`, send it alone with this version. The
+/// server checks permissions first, so `BadVersion` means that the caller has the permission.
 pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }
@@ -91,7 +91,7 @@ fn first_refused_op(
         Err(Error::Multi(failure)) if failure.index < ops.len() => {
             Ok(Some(RefusedOp { index: failure.index, error: failure.error }))
         }
-        // At most the final version checks have failed.
+        // All of `ops` have passed. Any failure comes from the version checks after them.
         Ok(_) | Err(Error::Multi(_)) => Ok(None),
         // The client has rejected the request unsent. Attribute that to the first operation.
         Err(Error::TooLarge { .. } | Error::Invalid(_)) => {

@@ -1,5 +1,5 @@
-//! Checks a test vector with a single frame: its bytes must decode to its JSON fields, and both
-//! must encode to the same bytes again.
+//! Checks a test vector with a single frame: its bytes must decode to its JSON fields. The decoded
+//! records and the JSON fields must each encode to the original bytes again.
 //!
 //! A vector is a JSON object with three keys. `hex` has the frame. `record` names the records in
 //! it, such as `RequestHeader+GetDataRequest`. `fields` has the expected values, under `len`,
@@ -169,19 +169,19 @@ fn check_extra_data(
         let starts_with_key = |json_path: &String| json_path.split('[').next() == Some(key);
         key == "len" || json_paths.iter().any(starts_with_key)
     };
-    let mut are_bytes_expected = false;
+    let mut describes_trailing_bytes = false;
     for (key, value) in fields.iter().filter(|(key, _)| !is_known(key)) {
         // A vector may write `null` for a header or body that the frame does not have.
         if value.is_null() && (key == "header" || key == "body") {
             continue;
         }
         if !trailing_bytes.is_empty() && hex_bytes(value).is_some_and(|bytes| bytes == trailing_bytes) {
-            are_bytes_expected = true;
+            describes_trailing_bytes = true;
         } else {
             failures.push(format!("{key}: expected {}, found nothing", excerpt(value)));
         }
     }
-    if !trailing_bytes.is_empty() && !are_bytes_expected {
+    if !trailing_bytes.is_empty() && !describes_trailing_bytes {
         failures.push(format!("{} bytes are left over: {}", trailing_bytes.len(), super::bytes::hex(trailing_bytes)));
     }
 }

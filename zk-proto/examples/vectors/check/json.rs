@@ -92,13 +92,14 @@ pub(super) fn compare(path: &str, expected: &Json, found: &Value, failures: &mut
 
 /// Returns whether a string in a vector is a valid decoding of a string on the wire.
 ///
-/// UTF-8 has only one decoding. For other bytes, decoders differ: some accept surrogate pairs, and
-/// some replace a malformed run by one U+FFFD, others by several.
+/// Valid UTF-8 has only one decoding. For invalid UTF-8, decoders differ: some accept surrogate
+/// pairs, and some replace a malformed run by one U+FFFD, others by several.
 fn decodes_to(wire: &Text, text: &str) -> bool {
     if wire == text {
         return true;
     }
-    // `wire.as_str()` decodes Java's surrogate pairs (CESU-8), whereas this replaces them.
+    // Accept two decodings of Java's surrogate pairs (CESU-8): `wire.as_str()` has the character,
+    // and `lossy` has U+FFFD.
     let lossy = String::from_utf8_lossy(wire.as_wire());
     let expected = dedup_replacements(text);
     is_malformed(wire) && (dedup_replacements(wire.as_str()) == expected || dedup_replacements(&lossy) == expected)

@@ -72,11 +72,11 @@ impl BlackHole {
         // Fills the accept queue: connects until an attempt times out.
         let mut queued = Vec::new();
         loop {
-            assert!(queued.len() < Self::MAX_QUEUED, "the system queues more connections than it was told to");
+            assert!(queued.len() < Self::MAX_QUEUED, "the accept queue does not fill despite a backlog of 0");
             match TcpStream::connect_timeout(&address, Self::PROBE_TIMEOUT) {
                 Ok(stream) => queued.push(stream),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => break,
-                Err(error) => panic!("no black hole can be had here: {error}"),
+                Err(error) => panic!("cannot fill the accept queue: {error}"),
             }
         }
         Self { listener, _queued: queued }
@@ -98,7 +98,7 @@ pub(crate) fn ipv6_proxy_to(server: SocketAddr) -> SocketAddr {
             eprintln!("there is no IPv6 here, as ZK_TESTING_NO_IPV6 says: this is IPv4");
             Proxy::start(server).unwrap()
         }
-        Err(error) => panic!("[::1] cannot be bound ({error}); where that is as it should be, set ZK_TESTING_NO_IPV6"),
+        Err(error) => panic!("[::1] cannot be bound ({error}); on a machine without IPv6, set ZK_TESTING_NO_IPV6"),
     };
     // The proxy is leaked, so that the client can close its session after the scenario.
     ManuallyDrop::new(proxy).address()

@@ -1,4 +1,4 @@
-//! An adapter's `Io` with a fault injected.
+//! Injects faults into [`Io`], the trait by which a runtime adapter provides sockets and timers.
 
 use std::{
     future::Future,
@@ -18,7 +18,7 @@ use zk_proto::{Delivery, Instant, Server, client::Io};
 pub enum IoFault {
     /// Every host name resolves to these addresses, in this order.
     Addresses(Arc<[SocketAddr]>),
-    /// Every read brings one byte, and every write takes one.
+    /// Every read and every write transfers one byte.
     SingleBytes,
 }
 
@@ -81,7 +81,7 @@ impl<I: Io> Io for FaultyIo<I> {
             IoFault::SingleBytes => {
                 // The capacity limits the read.
                 let mut byte = BytesMut::with_capacity(1);
-                assert_eq!(byte.capacity(), 1, "an adapter reads as much as fits");
+                assert_eq!(byte.capacity(), 1, "a larger buffer would allow a longer read");
                 let count = ready!(self.io.poll_read(stream, cx, &mut byte))?;
                 input.extend_from_slice(&byte);
                 Poll::Ready(Ok(count))

@@ -74,7 +74,7 @@ impl ProxiedRun {
     fn forward(&self, client: &TcpStream, server: &TcpStream, target_write: usize) -> io::Result<()> {
         thread::scope(|scope| {
             scope.spawn(|| {
-                // The client handles failed connections.
+                // Ignore IO errors: the client under test sees them as a disconnect.
                 _ = self.forward_requests(client, server, target_write);
                 _ = server.shutdown(Shutdown::Both);
             });

@@ -98,7 +98,7 @@ mod shared_data {
     pub mod work_queues;
 }
 
-// The table and the names of tests leave the folders out.
+// Flattens the groups, so that `table.rs` and test names say `locks`, not `coordination::locks`.
 pub use self::{
     caching::*, connections::*, coordination::*, ensembles::*, membership::*, operations::*, security::*, sessions::*,
     shared_data::*, watching::*,

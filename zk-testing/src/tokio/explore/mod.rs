@@ -33,8 +33,9 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// The first run's maximum number of points, such as requests, at which a fault can be injected.
-/// Exploring more would take days. [`Explorer::time_limit`] lists all limits.
+/// A *fault point* is a request or other step at which a fault can be injected. The first run may
+/// have at most this many, because exploring more would take days. [`Explorer::time_limit`] lists
+/// all limits.
 const FAULT_POINT_LIMIT: usize = 8_000;
 
 /// How much CPU time a run may use without sending a request.
@@ -62,19 +63,21 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 ///
 /// To see panics in tasks of `tokio::spawn`, `explore` installs a panic hook. Panics of other tests
 /// still reach the previous hook. If the test replaces the hook, `explore` misses such panics until
-/// it reinstalls the hook at the next request. If the test holds on to the result of `take_hook`
-/// and never calls it, `explore` misses them all. [`Cluster::spawn`] needs no hook.
+/// it reinstalls the hook at the next request. If the test removes the hook with `take_hook`, and
+/// keeps it without calling it, `explore` does not notice the removal and misses all such panics.
+/// [`Cluster::spawn`] needs no hook.
 ///
-/// **Only the outer `Result` counts.** End a test with `timeout(..).await?` or
-/// `cluster.process(..).await?`, not without the `?`; `explore` prints a warning otherwise.
+/// **Only the outer `Result` counts.** If a test returns a nested `Result`, `explore` ignores the
+/// inner error and prints a warning. So keep the `?` if a test ends with `timeout(..).await?` or
+/// `cluster.process(..).await?`.
 ///
-/// With the variable `ZK_EXPLORE`, it makes only the run of this name, and prints all its steps.
-/// Clients are numbered in the order of their start:
+/// Set the environment variable `ZK_EXPLORE` to the name of a run to make only that run and print
+/// all its steps. In names, clients are numbered in the order in which they start:
 ///
 /// * `c1r3-lost`: the reply to request 3 of client 1 is lost. In place of `r`, `e` counts watch
 ///   events and `i` idle periods.
 /// * `c1r3-isolated-after`: the fault begins after the request was applied, instead of before.
-/// * `c1r3-lagging-after`: the server lacks only the newest change.
+/// * `c1r3-lagging-after`: a lagging server answers, which lacks only the newest change.
 /// * `c1s1-outage`: an outage before the first session of client 1.
 /// * `none`: the run without faults.
 ///
@@ -90,8 +93,8 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 ///
 /// # Panics
 ///
-/// With a report, at the first run that fails or differs, when the test has no request that can
-/// meet a fault, and when a [process](Cluster::process) starts no client. Also inside a runtime:
+/// Panics with a report as soon as a run fails or differs, if the test has no request that a fault
+/// can hit, or if a [process](Cluster::process) starts no client. Also panics inside a runtime, so
 /// call it from a `#[test]`, not from a `#[tokio::test]`.
 #[track_caller]
 pub fn explore<F: Future<Output: Outcome>>(test: impl FnMut(Cluster) -> F) {
@@ -163,8 +166,8 @@ impl Default for Explorer {
 pub struct Summary {
     /// How often the test ran, including the first run and its repetition at the end.
     pub runs: usize,
-    /// The runs with faults that the [budget](Explorer::budget) has left out. Pairs count only if
-    /// the run with their first fault was made.
+    /// The runs with faults that the [budget](Explorer::budget) has left out. If a single fault was
+    /// left out, the [pairs](Explorer::pairs) that begin with it are not counted.
     pub skipped: usize,
     /// The runs that [were allowed to differ](Explorer::allow_differences), and did.
     pub differing: usize,
@@ -210,13 +213,13 @@ impl Explorer {
         self
     }
 
-    /// Adds a fault that is left out, as [`Fault::Outage`] is by default.
+    /// Enables a fault. Only [`Fault::Outage`] is disabled by default.
     pub fn with(mut self, fault: Fault) -> Self {
         self.without.retain(|other| *other != fault);
         self
     }
 
-    /// Leaves a fault out. Several calls add up.
+    /// Disables a fault. Call this once for each fault to disable.
     pub fn without(mut self, fault: Fault) -> Self {
         self.without.push(fault);
         self
@@ -238,8 +241,9 @@ impl Explorer {
     /// injected, such as a request or a watch event. While a fault lasts, repeated reads do not
     /// count as fault points.
     ///
-    /// A run that sends no request for 3 s of real time is reported on stderr, and continues. If it
-    /// never yields, **the process exits** after twice the time in either of the last two rows.
+    /// A run that sends no request for 3 s of real time is reported on stderr, and continues. A
+    /// test that never yields cannot be stopped, so **the process exits** at twice the limit on
+    /// processor time or on real time.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -284,8 +288,8 @@ impl Explorer {
     ///
     /// # Errors
     ///
-    /// The first run that fails or differs, a test without a request that can meet a fault, and a
-    /// process without a client.
+    /// Fails as soon as a run fails or differs, if the test has no request that a fault can hit, or
+    /// if a [process](Cluster::process) starts no client.
     ///
     /// # Panics
     ///
@@ -358,7 +362,7 @@ struct Exploration<'a, 'f> {
     watchdog: Watchdog,
     fault_point_limit: usize,
     time_limit: Duration,
-    /// Begins with the first run alone. Pairs are added when all single faults have run.
+    /// The runs charged to the budget so far. Starts at 1, and grows as faults are chosen.
     planned_runs: usize,
     summary: Summary,
 }
@@ -384,14 +388,14 @@ impl Exploration<'_, '_> {
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
         self.fault_point_limit += first.steps.len() * 2;
         if !first.has_fault_targets() {
-            return Err(Failure::without_faults());
+            return Err(Failure::no_fault_targets());
         }
         if let Some(name) = &first.clientless_process {
-            return Err(Failure::without_client(name));
+            return Err(Failure::process_without_client(name));
         }
         let fault_free = self.baseline(first);
         if fault_free.next_faults.is_empty() {
-            return Err(Failure::all_left_out());
+            return Err(Failure::all_faults_disabled());
         }
         // The run without faults is repeated at the end, to check that the test is repeatable. With
         // a budget of two runs, the second is better spent on a fault.

@@ -14,6 +14,9 @@ use crate::tokio::recording::{
 /// The variable that names the only run to make.
 pub(super) const RUN_VARIABLE: &str = "ZK_EXPLORE";
 
+/// The name of the run without faults.
+const FAULT_FREE_RUN: &str = "none";
+
 /// The likely causes of a run that is stuck without sending requests.
 const STALL_CAUSES: &str = "usual causes:
 - a loop that retries an error which returns at once, as that of an ended session or a lost lock does
@@ -32,8 +35,8 @@ const CONTEXT_STEPS: usize = 12;
 /// A run of at most this many steps is shown in full.
 const SHORT_RUN_STEPS: usize = 3 * CONTEXT_STEPS;
 
-/// Outcomes are aligned after descriptions of up to this many characters.
-const COLUMN_LIMIT: usize = 56;
+/// The maximum width of the description column. A longer description overflows it.
+const MAX_DESCRIPTION_WIDTH: usize = 56;
 
 /// Recipes put a unique id into node names, after this prefix. Reports show only its first
 /// characters.
@@ -55,23 +58,23 @@ impl Failure {
         &self.name
     }
 
-    pub(super) fn without_faults() -> Self {
+    pub(super) fn no_fault_targets() -> Self {
         let report =
             format!("no fault was injected, because the test has no request that can meet one\n{HOW_TO_CONNECT}");
-        Self { name: "none".to_owned(), report }
+        Self { name: FAULT_FREE_RUN.to_owned(), report }
     }
 
-    pub(super) fn all_left_out() -> Self {
+    pub(super) fn all_faults_disabled() -> Self {
         let report = "no fault was injected, because Explorer::without leaves out each one that this test can meet";
-        Self { name: "none".to_owned(), report: report.to_owned() }
+        Self { name: FAULT_FREE_RUN.to_owned(), report: report.to_owned() }
     }
 
-    pub(super) fn without_client(process: &str) -> Self {
+    pub(super) fn process_without_client(process: &str) -> Self {
         let report = format!(
             "the process {process:?} is never crashed or paused, because it has started no client\n\
              call process.connect() or process.connect_with(builder) inside it: a captured client is not its own"
         );
-        Self { name: "none".to_owned(), report }
+        Self { name: FAULT_FREE_RUN.to_owned(), report }
     }
 }
 
@@ -136,10 +139,11 @@ impl Report<'_> {
         lines
     }
 
-    /// Returns a hint if a task may have failed the test because it did not stop with its process.
+    /// Returns a hint if a simulated process was paused or crashed. Its `tokio::spawn` tasks keep
+    /// running then, and may have caused the failure.
     fn outliving_task_hint(&self, cause: &FailureCause, unrecovered_fault: Option<LastingFault>) -> Option<String> {
-        // If the client had not recovered yet, it is likelier that the test checked its result too
-        // early. But a panic in a task points to that task.
+        // If the client had not recovered yet, the test probably just checked its result too early.
+        // In that case, give the hint only if a spawned task has panicked.
         let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
         if unrecovered_fault.is_some() && !has_task_panicked {
             return None;
@@ -165,7 +169,7 @@ impl Report<'_> {
     }
 
     fn rerun_hint(&self) -> String {
-        // The test harness names the thread of a test after it.
+        // The test harness uses the test's name as the thread name.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
         format!("to run only this one: {RUN_VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
     }
@@ -242,7 +246,7 @@ impl Report<'_> {
     /// Formats steps in aligned columns, and marks the gaps between their indexes.
     fn format_steps(&self, shown: &[(usize, &Step)]) -> Vec<String> {
         let widths = shown.iter().map(|(_, step)| shorten_and_escape(&step.description.text).chars().count());
-        let description_width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
+        let description_width = widths.filter(|width| *width <= MAX_DESCRIPTION_WIDTH).max().unwrap_or(0);
         let time_width = shown.last().map_or(0, |(_, step)| seconds(step.at).len());
         let client = |step: &Step| format!("client {}{}", step.client, self.process_suffix(step.client));
         let client_width = shown.iter().map(|(_, step)| client(step).chars().count()).max().unwrap_or(0);

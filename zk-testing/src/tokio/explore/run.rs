@@ -59,8 +59,8 @@ impl Run {
         Recording::set_current(Some(recording.clone()));
         let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(supervise(test, recording, time_limit))));
         let elapsed = ended.unwrap_or_else(|payload| {
-            // The panic hook has usually recorded this panic already, but `resume_unwind` bypasses
-            // it.
+            // The panic hook has usually recorded this panic already, but not if the test raised it
+            // with `resume_unwind`, which bypasses the hook.
             recording.fail(FailureCause::Panic {
                 message: panics::message(&*payload),
                 location: None,
@@ -111,7 +111,7 @@ impl Run {
 
 /// Runs the test until it ends or the run has failed. Returns the virtual time that this took.
 async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: Duration) -> Duration {
-    // The first call starts the run's clock.
+    // Called for its side effect: the first call of `elapsed` records the run's start time.
     recording.elapsed();
     let mut failed = pin!(recording.failed());
     let mut limit = pin!(sleep(time_limit));
@@ -120,8 +120,8 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
         if failed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        // Polled before the test, which may exhaust tokio's cooperative budget. The timer would
-        // then return `Pending`.
+        // Poll the timer first. The test may exhaust tokio's cooperative budget, after which even
+        // an expired timer returns `Pending`.
         let is_timed_out = limit.as_mut().poll(cx).is_ready();
         match test.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => {}
@@ -179,8 +179,9 @@ impl Baseline {
         if let Some(difference) = self.first_mismatch(&run.steps) {
             return Some(difference);
         }
-        // All steps of the run match. It still differs if it ended too early: before one of the
-        // baseline's fault points or, failing that, before the point of a planned fault.
+        // All steps of the run match. But the run may have ended too early, so report the first of
+        // the baseline's fault points that it missed. If there is none, report a planned fault that
+        // was not injected.
         let planned_point = unreached_fault.map(|injection| injection.point);
         let point = self.first_unreached(&run.steps).or(planned_point)?;
         Some(Difference { point, before: self.operations.get(&point).cloned(), now: None })

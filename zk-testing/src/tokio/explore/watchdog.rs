@@ -63,7 +63,8 @@ impl Watchdog {
                 }
             }
         };
-        // `Report` takes the test's name from the current thread, so the new thread inherits it.
+        // `Report` takes the test's name from the current thread, so give the watchdog that name
+        // too.
         let name = thread::current().name().unwrap_or("main").to_owned();
         thread::Builder::new().name(name).spawn(watch).expect("the system has the resources for a thread");
         Self { watched, _stop: stop }

@@ -135,7 +135,7 @@ pub async fn a_cache_can_skip_the_data_of_children(context: TestContext) {
     client.set_data("/parent/a", b"other").await.unwrap();
 
     expect_events(&mut events, ["*/parent/a="]).await;
-    assert_eq!(cache.get("a").unwrap().stat.data_length, 5);
+    assert_eq!(cache.get("a").unwrap().stat.data_length, 5, "expected the length of `other`");
 }
 
 pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestContext) {
@@ -157,8 +157,8 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     expect_events(&mut events, ["stale"]).await;
     assert_eq!(with_timeout(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    // `watched_paths` lists only data watches. This create would fire a leftover child watch. The
-    // test checks only that the client still works and closes afterwards.
+    // `watched_paths` cannot show a leftover child watch. So make a change that would fire one, and
+    // check at least that the client still works and closes.
     client.create("/parent/b", b"").await.unwrap();
     with_timeout(Client::close(&client)).await;
 }

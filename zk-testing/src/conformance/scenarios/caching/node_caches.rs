@@ -58,7 +58,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let expected = ["0.0", "0.1", "-", "1.0", "1.1", "-", "2.0", "2.1", "-"];
     let reported: Vec<_> = reported.iter().map(|data| data.as_deref().unwrap_or(b"-")).collect();
     assert_eq!(reported, expected.map(str::as_bytes));
-    assert_eq!(other.exists("/node").await.unwrap(), None, "it creates nothing");
+    assert_eq!(other.exists("/node").await.unwrap(), None, "the cache must not create the node");
     assert!(NodeCache::new(&client, "node").is_err(), "the path is invalid");
 }
 

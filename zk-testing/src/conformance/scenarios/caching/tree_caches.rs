@@ -116,7 +116,8 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
         }
     }
     for builder in builders_for_both_watch_kinds(&client, "/root") {
-        // `accept` omits a node but keeps its descendants; `descend` does the opposite.
+        // If `accept` rejects a node, the cache omits it but keeps its descendants. If `descend`
+        // rejects a node, the cache keeps it but omits its descendants.
         let builder = builder.accept(|path| path != "/root/a").descend(|path| path != "/root/closed");
         let cache = builder.without_data().start();
         let expected = ["/root", "/root/a/b", "/root/a/b/c", "/root/closed"];
@@ -244,6 +245,7 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     create_nodes(&client, ["/root", "/root/a"]).await;
     let all_builders = ["/root", "/absent"].into_iter().flat_map(|root| builders_for_both_watch_kinds(&client, root));
     let caches: Vec<_> = all_builders.map(TreeCacheBuilder::start).collect();
+    // Two caches of `/root`, then two of `/absent`.
     for (cache, has_root) in caches.iter().zip([true, true, false, false]) {
         assert_eq!(with_timeout(cache.synced()).await.unwrap().has_root(), has_root);
     }
@@ -329,8 +331,7 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
     }
 }
 
-/// Returns the number of answered requests of an operation. Reads count one by one, although
-/// several may share a frame.
+/// Returns the number of answered requests of an operation. Each read in a batch counts separately.
 fn answered_requests(metrics: &Metrics, op: OpCode) -> u64 {
     metrics.operations.iter().find(|tally| tally.op == op).map_or(0, |tally| tally.ok + tally.errors)
 }
@@ -389,6 +390,7 @@ pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestCo
             reported += 1;
         }
         assert_eq!(reported, count);
+        // The last node that `create_large_tree` has created.
         client.set_data("/big/299/232", b"last").await.unwrap();
         let changed = with_timeout(events.next()).await.unwrap();
         assert_eq!(changed.path(), Some("/big/299/232"));

@@ -110,7 +110,7 @@ pub async fn a_node_that_cannot_be_read_does_not_end_the_walk(context: TestConte
         assert_eq!(unreadable.len(), 1);
         assert_eq!(unreadable[0].node, Err(Error::Server(ErrorCode::NoAuth)));
         // The root and its four children.
-        assert_eq!(walked.len(), 5, "nodes below it cannot be listed");
+        assert_eq!(walked.len(), 5, "the nodes below /tree/a should be left out");
     }
     let walked = collect(TreeWalk::new(&client, "/tree/a").unwrap()).await;
     assert_eq!(walked[0].node, Err(Error::Server(ErrorCode::NoAuth)), "the root of the walk is unreadable");
@@ -174,7 +174,7 @@ async fn assert_complete_despite_interruptions<N>(server: &TestServer, mut walk:
     assert_eq!(paths.len(), count);
     paths.sort_unstable();
     paths.dedup();
-    assert_eq!(paths.len(), count, "none comes twice");
+    assert_eq!(paths.len(), count, "the walk returned a node twice");
 }
 
 pub async fn requests_refused_by_a_busy_server_are_retried(context: TestContext) {

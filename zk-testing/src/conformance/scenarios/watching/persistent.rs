@@ -117,9 +117,10 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
     assert_events(&mut recursive, expected);
 }
 
-/// With a recursive watch on the same path, child watches still fire for a child that the client
-/// may not read. A server may withhold the recursive watch's event for such a child, so the client
-/// cannot derive `NodeChildrenChanged` from that event.
+/// A *hidden* child is one that the client may not read. Creating one must fire the watches on the
+/// parent's child list, even if the parent also has a recursive watch. A server may withhold the
+/// recursive watch's event for a hidden child, so the client cannot derive `NodeChildrenChanged`
+/// from that event.
 pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(context: TestContext) {
     let servers = context.servers();
     let client = context.connect(&servers).await;
@@ -245,5 +246,5 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     client.sync("/node").await.unwrap();
     reported += events_so_far(&mut recursive).len();
 
-    assert_eq!(reported, 2 * writer.await, "each is created, and deleted");
+    assert_eq!(reported, 2 * writer.await, "expected a create and a delete event for each child");
 }

@@ -65,25 +65,30 @@ pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContex
 }
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
+    const WRITES: i32 = 200;
     let servers = context.servers();
     let reader = context.connect(&servers).await;
     let writer = context.connect(&servers).await;
     writer.create("/node", b"").await.unwrap();
     let write = context.spawn(async move {
-        for _ in 0..200 {
+        for _ in 0..WRITES {
             writer.set_data("/node", b"").await?;
         }
         Ok::<_, Error>(())
     });
 
     let mut version = 0;
-    while version < 200 {
+    while version < WRITES {
         let (_, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
         version = stat.version;
         let (_, later) = reader.get_data("/node").await.unwrap();
         // If the second read shows a newer version, the watch of the first must already have fired.
         let is_reported = !events_so_far(&mut watcher).is_empty();
-        assert!(is_reported || later.version == version, "version {} is shown, {version} was watched", later.version);
+        assert!(
+            is_reported || later.version == version,
+            "read version {}, but the watch set at version {version} has not fired",
+            later.version
+        );
     }
     with_timeout(write).await.unwrap();
 }
