@@ -1,6 +1,6 @@
-//! A service that stops without losing a request: first other processes no longer find it, then it
-//! finishes what it has begun, and last it closes its session. Each step has a time limit, so it
-//! also stops while ZooKeeper is unavailable.
+//! A service that stops without losing a request: it unregisters, finishes the requests in
+//! progress, and then closes its session. Each step has a time limit, so it also stops while
+//! ZooKeeper is unavailable.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example graceful_shutdown
@@ -25,8 +25,8 @@ const GRACE: Duration = Duration::from_secs(10);
 /// A request, with a channel for its answer.
 type Request = (u32, oneshot::Sender<String>);
 
-/// Serves requests until `stop` completes, such as `tokio::signal::ctrl_c()`, and leaves nothing
-/// half done.
+/// Serves requests until `stop` completes, such as `tokio::signal::ctrl_c()`, and then shuts down
+/// gracefully.
 pub(crate) async fn serve(
     client: Client,
     mut requests: mpsc::Receiver<Request>,
@@ -34,9 +34,9 @@ pub(crate) async fn serve(
 ) -> Result<(), zk_tokio::Error> {
     let registration = Group::new(&client, "/services/orders")?.join("10.0.0.1:8080", b"")?;
 
-    // Other processes find the service until its node is deleted, so it has to answer them until
-    // then.
-    let mut stopped = pin!(async {
+    // Callers can discover the service until its node is deleted, so the loop below keeps serving
+    // while this future unregisters it.
+    let mut unregister_on_stop = pin!(async {
         // Waits for `stop`. Only a failed registration ends the wait early.
         tokio::select! {
             Err(error) = registration.joined() => return Err(error),
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
             }
             // Removes finished handlers from the set.
             Some(_) = handlers.join_next() => {}
-            outcome = &mut stopped => break outcome,
+            outcome = &mut unregister_on_stop => break outcome,
         }
     };
 
@@ -73,14 +73,15 @@ pub(crate) async fn serve(
         handlers.abort_all();
     }
     // The server deletes locks and other ephemeral nodes now, not when the session would expire.
-    // Background tasks and the server each get `close_timeout`, 2 s by default.
+    // `close` waits up to `close_timeout` (2 s by default) for the client's background tasks, and
+    // as long again for the server.
     client.close().await;
     outcome
 }
 
 async fn handle((number, answer): Request) {
     time::sleep(Duration::from_millis(20)).await;
-    // The caller may no longer wait.
+    // The caller may have stopped waiting.
     _ = answer.send(format!("order {number} is placed"));
 }
 

@@ -22,8 +22,8 @@ pub(crate) const PIECES: usize = 6;
 pub(crate) async fn work(name: &str, client: &Client, done: mpsc::Sender<SessionId>) -> Result<(), zk_tokio::Error> {
     let candidate = LeaderLatch::new(client, "/leader")?.data(name.as_bytes()).campaign();
     loop {
-        // A term is one period of leadership. When it ends, the future of the work is dropped.
-        match candidate.lead(|term| lead(name, client, &candidate, term, &done)).await? {
+        // A term is one period of leadership. When it ends, `lead` cancels `do_pieces`.
+        match candidate.lead(|term| do_pieces(name, client, &candidate, term, &done)).await? {
             LeadOutcome::Done(Ok(())) => return Ok(()),
             LeadOutcome::Done(Err(error)) => {
                 println!("{name}  fails: {error}");
@@ -36,7 +36,7 @@ pub(crate) async fn work(name: &str, client: &Client, done: mpsc::Sender<Session
 }
 
 /// Continues where the previous leader has stopped.
-async fn lead(
+async fn do_pieces(
     name: &str,
     client: &Client,
     candidate: &Candidate,

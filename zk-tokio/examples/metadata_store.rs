@@ -1,7 +1,8 @@
 //! A store of JSON documents. A write fails if the document has changed since it was read.
 //!
-//! After `Error::Lost`, the document may have been written, so the caller reads it again. That read
-//! follows a `sync`, or it could miss the write. `recipes::update` does all of this for you.
+//! If `put` fails with `Error::Lost`, its reply was lost, and the write may have been applied. Call
+//! `get` to find out: it sends a `sync` first, because a plain read could miss the write.
+//! `recipes::update` does all of this for you.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --features json --example metadata_store
@@ -42,18 +43,18 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> MetadataStore<T> {
         }
     }
 
-    /// Writes a document, unless it has changed. `read` is the version that the caller has read, or
-    /// `None` if the document was missing. Returns the new version, or `None` when another client
-    /// was faster.
+    /// Writes a document, unless it has changed. `expected_version` is the version that the caller
+    /// has read, or `None` if the document was missing. Returns the new version, or `None` when
+    /// another client was faster.
     pub(crate) async fn put(
         &self,
         name: &str,
         document: &T,
-        read: Option<i32>,
+        expected_version: Option<i32>,
     ) -> Result<Option<i32>, zk_tokio::Error> {
         let path = path::join("/documents", name);
         let data = self.codec.try_write(document)?;
-        let written = match read {
+        let written = match expected_version {
             Some(version) => self.client.set_data(&path, data).version(version).await,
             None => self.client.create(&path, data).parents().await.map(|(_, stat)| stat),
         };

@@ -75,10 +75,11 @@ async fn tour(client: &Client) -> Result<(), Error> {
         other => println!("no conflict?  {:?}", other?),
     }
 
-    // Reading, with a watch that fires once. The server deletes ephemeral nodes when the session
-    // ends.
+    // Reading, with a watch that fires once.
     let (data, stat, mut watcher) = client.get_data("/greeting").watch().await?;
     println!("read          {:?}, {} bytes", String::from_utf8_lossy(&data), stat.data_length);
+
+    // The server deletes an ephemeral node when its session ends.
     let (member, _) = client.create("/member-", b"").ephemeral().sequential().await?;
     println!("joined        {member}");
 
@@ -113,8 +114,8 @@ async fn tour(client: &Client) -> Result<(), Error> {
         }
     }
 
-    // Only one client of all processes holds the lock at a time. Its transactions fail when it has
-    // lost the lock.
+    // Only one client holds the lock at a time, across all processes. A transaction made through
+    // the guard fails if the lock has been lost.
     let lock = Lock::new(client, "/locks/report")?;
     let guard = client.timeout(TIMEOUT, lock.acquire()).await??;
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;

@@ -1,7 +1,8 @@
 //! Unique numbers for several processes, from the names of sequential nodes.
 //!
-//! A lost reply leaves a gap. A parent has about two billion numbers, and starts from 0 again when
-//! it is deleted. Each id costs two writes; an `IdAllocator` allocates them in blocks.
+//! If a reply is lost, its number is skipped. A parent node provides about two billion numbers, and
+//! restarts at 0 if it is deleted and recreated. Each id costs two writes; an `IdAllocator`
+//! allocates them in blocks.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example sequential_ids
@@ -21,8 +22,8 @@ pub(crate) async fn next_id(client: &Client) -> Result<u32, Box<dyn Error + Send
     // The number is the count of nodes that were ever created below `/ids`, so that node must never
     // be deleted.
     let (node, _) = client.create("/ids/order-", b"").ephemeral().sequential().parents().await?;
-    // The number stays unique even if this fails. The server then deletes the node when the session
-    // ends.
+    // Only the name is needed. If this delete fails, the number is still unique, and the server
+    // deletes the node when the session ends.
     _ = client.delete(&node).await;
     path::sequence(&node).ok_or_else(|| format!("{node} has no number").into())
 }

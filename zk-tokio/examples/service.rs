@@ -19,7 +19,8 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     #[cfg(windows)]
     let mut stop = signal::windows::ctrl_c()?;
     let settings = Settings::from_env()?.or(Settings::from_file("service.toml")?);
-    // In its own thread, a slow name lookup cannot delay the end of this runtime.
+    // The client gets its own thread, so that a slow DNS lookup cannot delay this runtime's
+    // shutdown.
     let client = zk_tokio::builder_from_settings(&settings)?.dedicated_thread().connect_lazy();
     let outcome = tokio::select! {
         failed = campaign(&client) => failed.map_err(Into::into),
@@ -52,6 +53,7 @@ async fn work(candidate: &Candidate, term: Term) -> Result<(), zk_tokio::Error> 
 
 async fn export_metrics(client: &Client) -> std::io::Result<()> {
     loop {
+        // The rename is atomic, so the exporter never reads a partly written file.
         fs::write("service.prom.new", client.metrics().to_prometheus()).await?;
         fs::rename("service.prom.new", "service.prom").await?;
         sleep(Duration::from_secs(1)).await;

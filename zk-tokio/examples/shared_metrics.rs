@@ -13,7 +13,7 @@ use zk_tokio::metrics::PrometheusPage;
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
     let mut page = PrometheusPage::new();
-    // A label's value can be any text.
+    // A label value can be any text. The second name shows that special characters are escaped.
     for name in ["orders", "billing\\\"süd\"\n"] {
         let client = zk_tokio::connect(&server.connect_string()).await?;
         client.get_data("/").await?;

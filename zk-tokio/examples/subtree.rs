@@ -23,8 +23,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each cluster has these nodes.
 const DIRECTORIES: [&str; 3] = ["brokers", "config", "locks"];
 
-/// Creates the nodes of a cluster, all or none. Returns whether they were missing, so the program
-/// can call this repeatedly.
+/// Creates the nodes of a cluster, all or none. Returns `false` if they already exist.
 pub(crate) async fn prepare(client: &Client, cluster: &str) -> Result<bool, zk_tokio::Error> {
     ensure_path(client, "/clusters", None).await?;
     let root = path::join("/clusters", cluster);

@@ -1,7 +1,7 @@
 //! Copies a tree from one ensemble to another, and keeps the copy up to date.
 //!
-//! It compares caches of both trees, so the next comparison repairs a crash, a lost reply or
-//! another client's change to the copy.
+//! The program caches both trees, and repeatedly writes their differences to the target. The copy
+//! therefore recovers by itself after a crash, a lost reply or another client's change.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example sync_ensembles
@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result<(), zk_tokio::Error> {
     let original = TreeCache::new(source, root)?;
     let copy = TreeCache::new(target, root)?;
-    // Snapshots of the source and the target. `changed` waits for a newer one than it is given.
+    // Snapshots of the source and the target. `changed(&old)` waits for a newer snapshot.
     let mut wanted = original.synced().await?;
     let mut present = copy.synced().await?;
     loop {

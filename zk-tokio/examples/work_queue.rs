@@ -23,8 +23,9 @@ pub(crate) type Done = Arc<Mutex<BTreeMap<String, &'static str>>>;
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
     let client = zk_tokio::connect(&server.connect_string()).await?;
-    // After a lost reply, `exact` finds out whether the item was put. If the session has ended too,
-    // `put_again` prefers a duplicate to a lost item.
+    // With `exact`, a `put` whose reply is lost finds out whether its item was added. That may be
+    // impossible if the session has ended too. With `put_again`, it then adds the item again, and
+    // risks a duplicate rather than a lost item.
     let queue = WorkQueue::new(&client, "/queues/orders")?.exact().put_again();
     for number in 0..ITEMS {
         if queue.put(format!("order {number}").as_bytes()).await? != Put::Done {

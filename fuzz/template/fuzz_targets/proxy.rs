@@ -8,7 +8,7 @@ use zk_proto::{fuzzing::Conversation, wire::split_frame};
 
 // Call your own proxy instead.
 fn forward(input: &mut BytesMut, output: &mut BytesMut) {
-    while let Some(frame) = split_frame(input, 1 << 20).expect("a good length") {
+    while let Some(frame) = split_frame(input, 1 << 20).expect("the frame length is within the limit") {
         output.put_u32(frame.len() as u32);
         output.put(frame);
     }
@@ -18,6 +18,7 @@ fuzz_target!(|conversation: Conversation| {
     for sent in [conversation.client_bytes(), conversation.server_bytes()] {
         let mut input = BytesMut::new();
         let mut output = BytesMut::new();
+        // Any small size will do: it splits the frames across calls.
         for piece in sent.chunks(7) {
             input.extend_from_slice(piece);
             forward(&mut input, &mut output);

@@ -1,4 +1,4 @@
-//! Credentials from the command line or a file. No message contains them.
+//! Credentials from the command line or a file. Error messages never include the secrets.
 
 use std::{ffi::OsStr, io::Read, path::Path, time::Duration};
 

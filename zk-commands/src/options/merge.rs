@@ -1,21 +1,19 @@
-//! Merges the sources of client settings.
+//! Merges the sources of client settings. From highest to lowest priority, they are:
 //!
-//! Command-line options override environment variables, which override the Java client's files
-//! (`--client-config`, `--jaas`).
+//! 1. In `zk shell` only: the options on the current line.
+//! 2. In `zk shell` only: the `--client-config` file on the current line.
+//! 3. The options that the process was started with.
+//! 4. Environment variables.
+//! 5. The Java client's files (`--client-config`, `--jaas`).
 //!
-//! A line in `zk shell` can have its own options, which override all of these. For example, in a
-//! shell started with `-s a:2181`, the line `ls -s b:2181 /` connects to `b`. If the line has a
-//! `--client-config` file, that file ranks directly below the line's options.
+//! For example, in a shell started with `-s a:2181`, the line `ls -s b:2181 /` connects to `b`.
 //!
-//! [`Options`] hold the settings in three stages:
+//! Sources 1 to 3 are merged into `option_settings` right after parsing. `merge_all_sources` adds
+//! the other two. Throughout this file, `x.or(y)` prefers the settings of `x`.
 //!
-//! 1. clap's fields, such as `servers` and `client_config`, have the parsed options.
-//! 2. `option_settings` has the options as `Settings`. For a shell line, it includes the line's
-//!    file and the shell's options.
-//! 3. `merge_all_sources` adds the variables and Java's files. If there are such files, the result
-//!    is kept in `cached_settings`.
-//!
-//! Throughout this file, `x.or(y)` prefers the settings of `x`.
+//! Invalid server lists are ignored here: a command gets the list from [`Options::servers`], and
+//! reports the error itself. Valid lists are merged, so that `Settings` can detect a conflict: one
+//! source enables TLS, but a lower one marks all servers as plain `tcp://`.
 
 use zk_settings::Settings;
 
@@ -34,7 +32,7 @@ impl Options {
     pub(crate) fn inherit_from(self, shell: &Self) -> Result<Self, Failure> {
         let has_credentials =
             !self.auth.is_empty() || self.auth_file.is_some() || self.sasl.is_some() || self.jaas.is_some();
-        let has_own_settings =
+        let overrides_shell_settings =
             has_credentials || self.client_config.is_some() || self.tls_options.settings().is_enabled();
         let mut option_settings = shell.option_settings.clone();
         if has_credentials {
@@ -43,15 +41,15 @@ impl Options {
             option_settings.sasl = None;
             option_settings.jaas = None;
         }
-        // `--container-ancestors` is fixed when a client is built, like servers and credentials. So
-        // a line that changes any of these cannot use the shell's session.
+        // Credentials, TLS, servers and `--container-ancestors` are fixed when a client is built.
+        // A line that changes any of them cannot use the shell's session.
         let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
         let options = Self {
             has_line_client_config: self.client_config.is_some(),
-            has_own_session: has_own_settings || self.servers.is_some() || turns_on_containers,
+            needs_own_session: overrides_shell_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
             option_settings,
-            cached_settings: if has_own_settings { None } else { shell.cached_settings.clone() },
+            cached_settings: if overrides_shell_settings { None } else { shell.cached_settings.clone() },
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
             // As the shell's help says, a line's `--session-timeout` is ignored.
@@ -63,21 +61,22 @@ impl Options {
             ..self
         };
         let mut options = options.load_shell_line()?;
-        // Only now is it known whether the line's `--client-config` has servers.
+        // Inherit the servers last, because the line's `--client-config` may have supplied some.
         options.servers = options.servers.or_else(|| shell.servers.clone());
         Ok(options)
     }
 
-    /// Like [`load`](Self::load), but first reads the line's own `--client-config`. That file must
-    /// override the shell's options, unlike a file that `merge_all_sources` reads.
+    /// Like [`load`](Self::load), but reads the line's `--client-config` first, so that the file
+    /// takes priority over the shell's options.
     fn load_shell_line(mut self) -> Result<Self, Failure> {
         let mut from_line = self.command_line_settings()?;
         if self.has_line_client_config {
-            // A file with `zookeeper.ssl.*` keys is refused unless some source turns TLS on or off.
-            // The shell's options and the variables are not merged yet, so assume that one does.
+            // `over_client_config` fills in unset values from the file. It normally rejects a file
+            // that configures TLS if no source turns TLS on or off. Skip that check, because the
+            // shell's options and the environment are not merged yet.
             let is_tls_decided = true;
             from_line = from_line.over_client_config(is_tls_decided)?;
-            // `Options::servers` prefers this field to `ZK_SERVERS`.
+            // Treat the file's servers like `--servers`, so that they override `ZK_SERVERS`.
             if self.servers.is_none() {
                 self.servers = from_line.servers.as_ref().map(ToString::to_string);
             }
@@ -87,10 +86,10 @@ impl Options {
         self.load_with(from_line)
     }
 
-    /// Puts `own` above the inherited `option_settings`, and reads the Java client's files.
-    fn load_with(mut self, own: Settings) -> Result<Self, Failure> {
-        self.option_settings = own.or(self.option_settings);
-        // Java's files may be pipes, which can be read only once.
+    /// Applies `overrides` to the inherited `option_settings`, and reads the Java client's files.
+    fn load_with(mut self, overrides: Settings) -> Result<Self, Failure> {
+        self.option_settings = overrides.or(self.option_settings);
+        // Cache the result, because the files may be pipes, which can be read only once.
         if self.cached_settings.is_none() && self.has_java_files() {
             self.cached_settings = Some(self.merge_all_sources()?);
         }
@@ -99,8 +98,6 @@ impl Options {
 
     fn command_line_settings(&self) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
-        // Needed only to check `tcp://` servers against the TLS settings. A command reports invalid
-        // servers itself.
         settings.servers = self.servers.as_ref().and_then(|servers| servers.parse().ok());
         settings.auth = credentials::of_options(self)?;
         settings.sasl = self.sasl.as_deref().map(credentials::sasl).transpose()?;
@@ -122,10 +119,9 @@ impl Options {
     /// Merges options, environment variables and Java's files, in this order of priority.
     fn merge_all_sources(&self) -> Result<Settings, Failure> {
         // `from_variables` fails on an invalid value, so hide the variables that an option
-        // overrides. Hide `ZK_SERVERS` too, because each command reports invalid servers itself.
+        // overrides. `ZK_SERVERS` is parsed separately, to ignore an invalid list.
         let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
-        // The check for TLS with `tcp://` servers still needs them, if they are valid.
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
         // `resolve` reads the Java client's files, which fill in what is still unset.
         let settings = self.option_settings.clone().or(variables).resolve()?.check_unknown_variables(is_skipped)?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use zk_settings::TlsSettings;
 
-/// Options for TLS. Each has a variable too, which `zk-settings` reads.
+/// Options for TLS. Each also has an environment variable, which `zk-settings` reads.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsOptions {

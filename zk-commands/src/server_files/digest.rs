@@ -9,7 +9,8 @@ use zk_proto::storage::{Tree, TxnDigest};
 /// The message about a digest that does not match.
 pub(crate) const WRONG_DIGEST: &str = "the tree differs from the one that the server had: the digests do not match";
 
-/// Default charsets of Java on Windows and in older locales, besides those that `Tree` tries.
+/// Default charsets of Java on Windows and in older locales, in addition to UTF-8, ASCII and ISO
+/// 8859-1, which `Tree::matches_digest` always tries.
 const CHARSETS: &str = "windows-1252 windows-1250 windows-1251 windows-1253 windows-1254 windows-1255 windows-1256 \
                         windows-1257 windows-874 iso-8859-2 iso-8859-5 iso-8859-15 koi8-r gbk gb18030 big5 shift_jis \
                         euc-jp euc-kr";

@@ -18,8 +18,8 @@ use crate::{
 /// How much of an epoch file is read. The file holds one decimal number, which is far shorter.
 const LIMIT_BYTES: u64 = 64;
 
-/// Checks the files beside a snapshot as `QuorumPeer.loadDataBase` does. A missing file stands for
-/// the epoch of the last transaction.
+/// Checks the files beside a snapshot as `QuorumPeer.loadDataBase` does. If a file is missing, its
+/// value defaults to the epoch of `last`, the last transaction.
 pub(super) fn check(snapshot: &Path, last: Zxid) -> Result<(), Failure> {
     let current_file = snapshot.with_file_name("currentEpoch");
     let mut current = read(&current_file)?.unwrap_or(epoch(last));

@@ -44,7 +44,8 @@ impl Files {
         Ok(files)
     }
 
-    /// Finds the files in folders by their names alone, as a server does. Includes empty logs.
+    /// Finds the logs and snapshots in `folders` by file name alone, as a server does. Includes
+    /// empty logs.
     pub(super) fn find_by_name(folders: &[PathBuf]) -> Result<Self, Failure> {
         let mut files = Self::default();
         let mut seen = BTreeSet::new();
@@ -107,8 +108,9 @@ impl Files {
         Ok(())
     }
 
-    /// Falls back to the zxid in the name if the log cannot be read, so that one damaged file does
-    /// not hide the others. The damage is reported when the log is needed.
+    /// Adds a log under the zxid of its first record. Falls back to the zxid in the file name if
+    /// the log cannot be read, so that one damaged file does not hide the others. The damage is
+    /// reported when the log is needed.
     fn add_log(&mut self, path: PathBuf, zxid_in_name: Zxid) {
         if self.add_by_contents(path.clone()).is_err() {
             self.logs.push(ServerFile { zxid: zxid_in_name, path });

@@ -14,7 +14,7 @@ use zk_proto::Zxid;
 
 use crate::{failure::Failure, text::utc};
 
-/// The help of the forms of [`When`].
+/// Help text that lists the formats that [`When`] accepts.
 pub(crate) const WHEN_HELP: &str = "\
 WHEN is a transaction (0x1f), a time before now (1h, 90m, \"2 days\"), or a date with an optional \
 time: 2026-11-22T10:00. That is in UTC, or in the zone of --time-zone, unless it has its own: \
@@ -22,7 +22,7 @@ time: 2026-11-22T10:00. That is in UTC, or in the zone of --time-zone, unless it
 
 const EXPECTED: &str = "expected a transaction (0x1a), a time (2026-11-22T10:00:00Z), or a time before now (1h)";
 
-/// The last transaction to include, by its id or time.
+/// A point in a server's history: a zxid or an absolute time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
     Zxid(Zxid),
@@ -65,7 +65,8 @@ impl FromStr for When {
         if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
             return parse_zxid(digits).map(Self::Zxid).ok_or_else(|| "expected a transaction, such as 0x1a".into());
         }
-        // `10:00:00` would be ten hours, but looks like a time of day.
+        // jiff would parse `10:00:00` as a span of ten hours, but it looks like a time of day. So
+        // text with a colon is never a span.
         if !text.contains(':') {
             if let Ok(span) = text.parse::<Span>() {
                 // jiff parses `2 hours ago` as a negative span. Here it means the same as `2h`.
@@ -143,14 +144,14 @@ fn time_zone(name: &str) -> Result<TimeZone, String> {
 /// The time zone of a command.
 #[derive(Args, Debug)]
 pub(crate) struct Zone {
-    /// The zone of times that have none, and of the times in a log's lines: Europe/Berlin, +01:00,
-    /// or local [default: UTC]
+    /// The time zone for printed log times, and for arguments that specify no zone: Europe/Berlin,
+    /// +01:00, or local [default: UTC]
     #[arg(long, visible_alias = "tz", value_name = "ZONE", allow_hyphen_values = true, value_parser = time_zone)]
     time_zone: Option<TimeZone>,
 }
 
 impl Zone {
-    /// Returns the moment that the value of an option means now.
+    /// Resolves `when` with this zone and the current time. `option` names the option in errors.
     pub(crate) fn moment(&self, option: &str, when: Option<&When>) -> Result<Option<Moment>, Failure> {
         let moment = when.map(|when| self.moment_at(when, Timestamp::now())).transpose();
         moment.map_err(|message| Failure::usage(message).about(option))
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_in_its_own_zone_or_in_that_of_the_command() {
+    fn a_zone_in_the_text_overrides_the_time_zone_option() {
         assert_eq!(moment("2024-02-29", "UTC"), Ok(Moment::Time(LEAP_DAY)));
         assert_eq!(moment("2024-02-29Z", "+01:00"), Ok(Moment::Time(LEAP_DAY)));
         assert_eq!(moment("2024-02-29T00:00", "UTC"), Ok(Moment::Time(LEAP_DAY)));

@@ -24,7 +24,7 @@ impl TlsSettings {
         self.build_with_pipe_timeout(None)
     }
 
-    /// `timeout` limits the wait for a file that is a pipe.
+    /// Like [`build`](Self::build), but waits at most `timeout` for a file that is a pipe.
     pub(crate) fn build_with_pipe_timeout(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
         if !self.is_enabled() {
             return Ok(None);

@@ -17,9 +17,10 @@ use crate::{credentials::Password, field};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsSettings {
-    /// Whether to use TLS with every server that is not marked `tcp://`. Default: yes if anything
-    /// else here is set, other than a password or `false`. Without `ca` and `trust_store`, the
-    /// client trusts the platform's authorities, which needs the feature `tls-platform`.
+    /// Whether to use TLS with every server that is not marked `tcp://`. By default, setting any
+    /// other field turns TLS on; passwords and flags set to `false` do not count. Without `ca` and
+    /// `trust_store`, the client trusts the platform's authorities, which needs the feature
+    /// `tls-platform`.
     #[serde(deserialize_with = "field::boolean")]
     pub enabled: Option<bool>,
     /// The authorities to trust, in PEM.
@@ -37,7 +38,7 @@ pub struct TlsSettings {
     /// The private key of `cert`, in PEM.
     #[serde(deserialize_with = "field::path")]
     pub key: Option<PathBuf>,
-    /// The password of `key`, or of the key in `key_store` if that has its own.
+    /// The password of `key`, or of the key in `key_store` if it differs from the store's password.
     #[serde(deserialize_with = "field::password")]
     pub key_password: Option<Password>,
     /// The client's certificate and key in PKCS #12, JKS or PEM, instead of `cert` and `key`.
@@ -60,18 +61,20 @@ pub struct TlsSettings {
     #[serde(deserialize_with = "field::boolean")]
     pub accept_common_name: Option<bool>,
     /// Whether to accept a trusted certificate for any name. **Dangerous**: the holder of any
-    /// certificate of a trusted authority can impersonate the server. It contradicts `name`.
+    /// certificate of a trusted authority can impersonate the server. Cannot be combined with
+    /// `name`.
     #[serde(deserialize_with = "field::boolean")]
     pub dangerous_without_name_check: Option<bool>,
-    /// The allowed versions, of which this client has `TLSv1.2` and `TLSv1.3`.
+    /// The allowed TLS versions. This client supports `TLSv1.2` and `TLSv1.3`.
     #[serde(deserialize_with = "field::names")]
     pub versions: Option<Vec<String>>,
     /// The allowed cipher suites, by IANA's names, such as `TLS_AES_256_GCM_SHA384`. The client
-    /// uses those that it has, and needs at least one.
+    /// ignores unsupported suites, but must support at least one.
     #[serde(deserialize_with = "field::names")]
     pub cipher_suites: Option<Vec<String>>,
-    /// Whether `accept_common_name` was not set explicitly, but implied by a trust store in Java's
-    /// properties. Replacing that trust store then unsets it.
+    /// Whether `accept_common_name` is on only because the trust store comes from a Java properties
+    /// file: the Java client accepts common names. If another source replaces that trust store,
+    /// `accept_common_name` is unset with it.
     #[serde(skip)]
     pub(crate) is_common_name_implied: bool,
 }
@@ -99,7 +102,8 @@ impl TlsSettings {
     /// fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
         // A setting of `self` that implies TLS, such as `ca`, overrides `enabled = false` in
-        // `lower`. Those of `lower` need no such step: they still imply TLS after the merge.
+        // `lower`. From `lower`, only the explicit flag is needed, because its other settings still
+        // imply TLS after the merge.
         let enabled = self.enabled_or_implied().or(lower.enabled);
         self.unset_conflicts_in(&mut lower);
         Self {
@@ -134,7 +138,8 @@ impl TlsSettings {
                 lower.accept_common_name = None;
             }
         }
-        // The value now comes from `self`, so it no longer depends on the trust store of `lower`.
+        // If `self` sets `accept_common_name`, the merged value is not the one that `lower`
+        // implied.
         if self.accept_common_name.is_some() {
             lower.is_common_name_implied = false;
         }

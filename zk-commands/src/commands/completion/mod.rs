@@ -1,5 +1,5 @@
-//! Completion for shells: `completion` prints the scripts, which call `complete` for the paths of
-//! nodes.
+//! Tab completion. `zk completion` prints a script for bash, zsh or fish. To complete a node path,
+//! that script runs `zk complete`, which asks the server for the matching nodes.
 
 mod quoting;
 
@@ -33,8 +33,9 @@ For instance:
   fish   zk completion fish > ~/.config/fish/completions/zk.fish
 The scripts also complete paths of nodes, from the servers in the command line or in ZK_SERVERS.";
 
-/// Added to the generated bash script to complete node paths. It passes `$2` as `--replacing`,
-/// because bash replaces only that part of the word: what follows a colon or an open quote.
+/// Added to the generated bash script to complete node paths. Bash replaces only the text after a
+/// colon or an open quote, such as `b` in `/a:b`. The function gets that text in `$2`, and passes
+/// it as `--replacing`.
 const BASH: &str = r#"
 _zk_line() {
     local line=${COMP_LINE:0:COMP_POINT} node
@@ -83,9 +84,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Print a script that completes command lines
 ///
-/// Completion adds a slash to nodes with children. It sends the credentials of --auth, --auth-file
-/// and their variable only if it can see that TLS is on, because an option that it cannot see, such
-/// as one in an alias, may require TLS. It ranks --client-config above variables.
+/// Completion adds a slash to nodes with children. It sends credentials from --auth, --auth-file or
+/// ZK_AUTH only over TLS, because the finished command may enable TLS in a way that completion
+/// cannot see, such as through an alias. During completion, --client-config overrides environment
+/// variables.
 #[derive(Args, Debug)]
 #[command(after_help = INSTALL_HELP)]
 pub(crate) struct Completion {
@@ -140,11 +142,11 @@ pub(crate) struct Complete {
     /// The line up to the cursor
     line: String,
 
-    /// Print what replaces this end of the line, quoted for bash
+    /// The suffix of the line that bash will replace. Print only its replacement, quoted for bash
     #[arg(long, value_name = "TEXT")]
     replacing: Option<String>,
 
-    /// The shell quotes the paths itself
+    /// Print the paths unquoted, for a shell that quotes them itself
     #[arg(long, conflicts_with = "replacing")]
     literal: bool,
 }
@@ -156,7 +158,7 @@ impl Complete {
             return Ok(());
         }
         let Some(line_options) = self.options_in_line(&last, syntax) else { return Ok(()) };
-        // Merge like a line of `zk shell`, whose `--client-config` overrides the variables.
+        // The options in the typed line override those of this `zk complete` process.
         let mut options = line_options.inherit_from(options)?;
         options.timeout = Some(options.timeout().min(TIMEOUT));
         // Never send credentials in plain text: an alias, a variable assignment or a word after the
@@ -193,16 +195,16 @@ impl Complete {
     /// path.
     fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
-            // Bash replaces only the end of the line, `replaced`, and keeps the part of the word
-            // before it. So find that kept part, and return the rest of `path`, quoted.
-            return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
+            // To complete `/a:b` to `/a:bc`, bash keeps `/a:` and replaces `b`, so return `bc`.
+            let kept = LastWord::of(self.line.strip_suffix(replaced)?);
+            return kept.rest_for_bash(&path);
         }
         if self.literal {
             return Some(path);
         }
 
-        // Scripts of earlier releases pass neither `--replacing` nor `--literal`, and insert a path
-        // into a quoted word without escaping it. There, only paths that need no escapes are safe.
+        // Without either option, the caller is a script from an earlier `zk` release. Those scripts
+        // do not escape a path inside quotes, so omit any path that would need escaping there.
         let is_quoted = self.line[last.start..].contains(['"', '\'']);
         let needs_escapes = quoting::escaped(&path, last.open_quote) != path;
         if is_quoted && needs_escapes { None } else { Some(path) }

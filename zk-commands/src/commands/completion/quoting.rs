@@ -2,6 +2,7 @@
 //!
 //! The line is still being typed, so a quote may be open, as in `zk get "/my no`.
 
+/// The last word of a command line that ends at the cursor.
 #[derive(Default)]
 pub(super) struct LastWord {
     /// The word's byte offset in the line.

@@ -40,14 +40,15 @@ fn admin_stat_and_stat_are_different_commands() {
 }
 
 #[test]
-fn answers_in_json_have_types() {
+fn json_output_parses_answers_into_typed_fields() {
     on_each_server_without_chroot(|zk| {
         let answer = |word: &str| zk.json(&format!("admin {word}")).remove(0)["answer"].take();
 
         let status = answer("srvr");
         assert_eq!(status["mode"].as_str(), Some("standalone"));
         assert_eq!(status["readOnly"].as_bool(), Some(false));
-        // An empty server counts five nodes: the root twice, `/zookeeper` and its two children.
+        // An empty server counts five nodes: the root (as "" and as "/"), `/zookeeper` and its two
+        // children.
         assert!(status["nodeCount"].as_i64().is_some_and(|count| count >= 5), "{status}");
         assert!(status["latency"]["avg"].is_number(), "{status}");
         assert!(status["zxid"].as_str().unwrap().starts_with("0x"));
@@ -84,7 +85,7 @@ fn connections_and_ephemeral_nodes_are_listed_by_session() {
 }
 
 #[test]
-fn every_server_of_the_list_is_asked_and_named() {
+fn each_server_is_queried_and_its_answer_labelled_with_its_address() {
     let one = TestServer::start().unwrap();
     let two = TestServer::start().unwrap();
     let first = one.connect_string();

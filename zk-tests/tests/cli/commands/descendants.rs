@@ -98,7 +98,7 @@ fn workers_have_ended_when_a_signal_releases_the_lock() {
 }
 
 #[test]
-fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
+fn dead_workers_are_reaped_and_surviving_workers_cause_a_warning() {
     let (_server, zk) = in_memory();
     let mut running = zk.start(&format!("lock /a -- sh {}", write_job_script("job-ends", "(WORKER &); (WORKER &)")));
     let (first, _) = read_worker_pid_and_lock_node(&mut running);
@@ -167,7 +167,8 @@ fn workers_have_ended_after_a_second_signal() {
     assert!(!is_running(&worker));
 }
 
-// The terminal sends Ctrl-Z to one process group, and lets only that group read.
+// The command must share the process group of `zk`, because only the foreground group gets Ctrl-Z
+// and may read from the terminal.
 #[test]
 fn at_a_terminal_a_command_with_redirected_stdin_stays_in_the_foreground() {
     if skip::without_program("script") {

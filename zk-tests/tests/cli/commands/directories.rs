@@ -86,8 +86,8 @@ fn nothing_is_replaced_without_overwrite() {
 fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
     let (_server, zk) = in_memory();
     let long = "x".repeat(300);
-    // `dir` and `file` will meet symlinks, `zknode.data` is reserved, and `long` is too long for a
-    // file name. The other names are valid.
+    // In the target directory, `dir` and `file` will be symlinks that point outside it. The name
+    // `zknode.data` is reserved, and `long` is too long for a file name. The other names are valid.
     for path in ["dir/file", "file", "zknode.data/a", "..\\..\\up", "~", &long, "z"] {
         zk.ok(&format!("create -p /t/{path} new"));
     }
@@ -170,9 +170,9 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
     });
 }
 
-/// A node's *counter* numbers its sequential children, and rises with each child that is created.
-/// `zk import` advances it past the numbers in child names, by creating and deleting extra
-/// children. An upload only warns that a later sequential create may collide with such a name.
+/// The server numbers sequential nodes with a *counter* in their parent. If an uploaded file is
+/// named like a sequential node, a later sequential create may collide with it. `upload` only warns
+/// about this. Unlike `import`, it does not advance the counter with extra creates and deletes.
 #[test]
 fn an_upload_advances_no_counter_and_batches_its_reads() {
     let (server, zk) = in_memory();

@@ -92,7 +92,7 @@ fn an_unreadable_root_is_no_problem() {
 }
 
 #[test]
-fn a_healthy_server_is_measured_and_keeps_no_node() {
+fn a_healthy_server_is_measured_and_the_probe_node_is_deleted() {
     on_each_server("doctor", |zk| {
         let report = Report::run(zk, "");
 
@@ -115,7 +115,7 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
         }
         // The server has answered every four-letter word.
         assert_eq!(server["unanswered"], Value::Array(Vec::new()));
-        assert_eq!(zk.ok("ls /"), "", "its node is gone");
+        assert_eq!(zk.ok("ls /"), "", "doctor must delete the node that it created");
         let text = zk.run("doctor");
         assert!(text.stdout_text().contains(" standalone 3."), "{text}");
         assert!(text.stdout_text().contains("Note: "), "{text}");
@@ -235,9 +235,9 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
 }
 
 #[test]
-fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
-    // A write can be applied up to (`syncLimit` + 1) ticks late: 11 times 2 s. The default of
-    // `--late-write-wait` is only 12 s.
+fn a_sync_limit_longer_than_late_write_wait_is_reported() {
+    // A write whose reply was lost can still be applied for `syncLimit` + 1 ticks: 11 × 2 s = 22 s.
+    // `--late-write-wait` is how long clients allow for that, by default only 12 s.
     let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
     let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
 

@@ -66,7 +66,7 @@ fn with_data_from_stdin_the_node_stays_until_a_signal() {
 fn in_the_background_the_node_stays_until_the_command_is_ended() {
     let (server, zk) = in_memory();
     // Shells, systemd and cron give background commands an input that is empty, closed, or a
-    // regular file. Here that file is `$0`, the last argument of `sh`.
+    // regular file. `$0` is `/etc/passwd` below, but any regular file would do.
     for input in ["< /dev/null", "<&-", "< $0"] {
         let script = format!("'{}' create -e /a {input}", crate::zk_binary());
         let mut command = isolated_command("sh");

@@ -236,7 +236,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
 }
 
 #[test]
-fn a_recursive_watch_lists_no_large_tree() {
+fn a_recursive_watch_does_not_scan_a_large_tree_for_unreadable_nodes() {
     let (server, zk) = in_memory();
     // `watch -R` looks for unreadable nodes only in trees with at most 1,000 descendants.
     let creates = String::from_iter((0..1_001).map(|number| format!("create /t/{number}\n")));
@@ -247,6 +247,6 @@ fn a_recursive_watch_lists_no_large_tree() {
     zk.ok("set /t/0 x");
 
     assert_eq!(watch.stdout_line(), "NodeDataChanged /t/0");
-    // The child list of `/t` would have been a larger reply.
+    // The largest reply was too small for 1,001 names, so `zk` never listed the children of `/t`.
     assert!(server.peaks().reply_bytes < 1_000, "{:?}", server.peaks());
 }

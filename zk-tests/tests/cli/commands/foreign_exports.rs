@@ -59,7 +59,7 @@ fn exports_of_other_programs_are_imported_below_the_path() {
 }
 
 #[test]
-fn parents_that_a_file_does_not_have_keep_their_data() {
+fn existing_parents_that_are_not_in_the_export_keep_their_data() {
     let (_server, zk) = in_memory();
     zk.ok("create /prod kept");
 
@@ -72,7 +72,7 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
 }
 
 #[test]
-fn other_formats_and_invalid_files_are_named_and_write_nothing() {
+fn unsupported_or_invalid_files_are_rejected_before_any_write() {
     let (server, zk) = in_memory();
     let snapshot = fs::read(format!("{}/snapshot.20", fixture_dir("3.9.3"))).unwrap();
     let compressed = gzip(ZK_SHELL.as_bytes());

@@ -98,7 +98,7 @@ fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
 
     holder.close_stdin();
     assert_eq!(wait_with_output(holder).code, Some(STDIN_ENDED));
-    // The lock is free now, so `--try` succeeds in any layout.
+    // The lock is free now, so `--try` succeeds, even with kazoo's naming scheme for lock nodes.
     assert_eq!(zk.ok("lock /locks/a --try --layout kazoo -- echo run"), "run\n");
 }
 
@@ -158,7 +158,7 @@ fn the_grace_period_ends_before_the_session_may_expire() {
     // Without replies, `zk` trusts the lock for three quarters of the session timeout: 15 s. The
     // command needs its 4 s of `--grace` before that, so the signal is due within 11 s. Allow 1 s
     // of delay.
-    assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
+    assert!(paused.elapsed() < Duration::from_secs(12), "the signal came too late for the grace period");
 }
 
 #[test]
@@ -263,19 +263,23 @@ fn signals_are_forwarded_to_the_command_and_its_children() {
             assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
             assert_eq!(stdout, "signalled\n", "{line}: {stderr}");
 
-            // The signal must reach the background `sleep` too, or standard output stays open. It
-            // is always SIGTERM, because background jobs of `sh` ignore SIGINT.
+            // The signal must reach the background `sleep` too, or standard output stays open. This
+            // part sends SIGTERM in both iterations, because background jobs of `sh` ignore SIGINT.
             let mut running = start_script(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
             running.stdout_line();
             running.signal("TERM");
-            assert_eq!(wait_with_output(running).code, Some(128 + SIGTERM), "{line} and {number}");
+            assert_eq!(
+                wait_with_output(running).code,
+                Some(128 + SIGTERM),
+                "{line}, in the iteration for signal {number}"
+            );
             assert!(server.sessions().is_empty());
         }
     }
 }
 
 #[test]
-fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
+fn a_signal_ends_a_waiting_zk_without_running_the_command() {
     let (server, zk) = in_memory();
     let mut holder = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     holder.stdout_line();

@@ -53,7 +53,8 @@ fn more_sessions_are_opened_only_for_the_acls_of_a_large_tree() {
 
     let lines = ["export --acl /t", "export --acl --connections 2 /t", "export --no-acl /t", "export --acl /t/1"];
 
-    // The default, the requested number, no ACLs to read, and a tree of only one node.
+    // `zk` uses 8 sessions by default, and 2 on request. One is enough without ACLs, or for the
+    // single node `/t/1`.
     assert_eq!(lines.map(|line| count_sessions(&server, &zk, line)), [8, 2, 1, 1]);
     assert_eq!(server.sessions(), []);
 }

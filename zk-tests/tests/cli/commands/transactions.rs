@@ -82,7 +82,7 @@ fn results_in_json_name_their_lines() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn blank_lines_take_no_memory_of_their_own() {
+fn many_blank_lines_do_not_exhaust_memory() {
     let (server, zk) = in_memory();
     // `multi` creates `/a`, and then `rm` deletes it.
     for (command, line, exists) in [("multi", "create /a", true), ("rm -", "/a", false)] {

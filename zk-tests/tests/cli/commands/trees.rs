@@ -203,11 +203,11 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
 fn reads_are_batched_only_with_small_nodes() {
     let (server, zk) = in_memory();
     let node = |path: String, data: &str| json!({ "path": path, "data": data });
-    let export = |data| {
+    let tree_json = |data| {
         let below = (0..3_000).map(|number| node(format!("/{number}"), data));
         serde_json::to_string(&[node("/".into(), data)].into_iter().chain(below).collect::<Vec<_>>()).unwrap()
     };
-    zk.run_with_stdin("import /t", export("old")).ok();
+    zk.run_with_stdin("import /t", tree_json("old")).ok();
     // With one node missing, the second import must create a node as well as overwrite the others.
     zk.ok("rm /t/7");
     let batches = || server.requests().get(&OpCode::MultiRead).copied().unwrap_or_default();
@@ -215,11 +215,11 @@ fn reads_are_batched_only_with_small_nodes() {
     assert_eq!(batches(), 0);
 
     assert_eq!(zk.ok("export --no-acl --no-counters --small-nodes 3 /t"), exported);
-    let by_export = batches();
-    zk.run_with_stdin("import --small-nodes 1K --overwrite /t", export("new")).ok();
+    let batches_after_export = batches();
+    zk.run_with_stdin("import --small-nodes 1K --overwrite /t", tree_json("new")).ok();
 
     // Both the export and the import sent batches. How many depends on thread timing.
-    assert!(0 < by_export && by_export < batches());
+    assert!(0 < batches_after_export && batches_after_export < batches());
     assert_eq!(server.dump("/t").len(), 3_001);
     assert!(server.dump("/t").iter().all(|node| node.data.as_deref() == Some(b"new")));
 }
@@ -360,7 +360,7 @@ fn an_export_of_the_root_imports_into_another_root() {
     let other = TestServer::start().unwrap();
     let there = Zk::on(other.connect_string());
 
-    // The root always exists, so it is not a conflict. In the second import, `/t` is one.
+    // The root always exists, which does not count as a conflict. The second import fails on `/t`.
     there.run_with_stdin("import /", exported.clone()).ok();
     there.run_with_stdin("import /", exported).fails(exit::CONFLICT, &["zk: /t: node exists"]);
 

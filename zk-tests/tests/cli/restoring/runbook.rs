@@ -9,7 +9,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// A `dataLogDir`, relative to the server's own folder.
 const LOG_DIR: &str = "./transactions";
 
-/// The page's blocks of commands, in their order.
+/// The runbook's `sh` code blocks, in order. A variant's discriminant is the index of its block.
 #[derive(Clone, Copy)]
 pub(super) enum RunbookStep {
     BackUp,
@@ -56,8 +56,8 @@ fn replace_disk(ensemble: &Ensemble, member: usize) {
     RunbookStep::CreateFolders.run(server, &[("ID", &(member + 1).to_string())]);
 }
 
-/// Runs steps 2 to 5 of the page's restore procedure, after the first `lost_disks` servers have
-/// lost their data. `zxid` is the last transaction of the backup.
+/// Wipes the first `lost_disks` servers, and restores the stopped ensemble from `backup` with steps
+/// 2 to 5 of the runbook. `zxid` is the last transaction of the backup.
 fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost_disks: usize) {
     (0..lost_disks).for_each(|member| replace_disk(ensemble, member));
     for server in ensemble.servers() {
@@ -72,7 +72,8 @@ fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost_disks: usize) {
     if lost_disks == 0 && epochs.iter().min() == epochs.iter().max() {
         return;
     }
-    // A surviving majority knows the highest epoch. Otherwise estimate it with the page's formula.
+    // A surviving majority knows the highest epoch. Otherwise use the runbook's formula, which adds
+    // a wide margin to the backup's epoch.
     let epoch = if survivors.len() > lost_disks {
         epochs.iter().max().unwrap().to_string()
     } else {

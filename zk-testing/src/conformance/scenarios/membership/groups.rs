@@ -14,26 +14,27 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
     let group = Group::new(&one, "/groups/seen").unwrap();
     let anns_group = Group::new(&two, "/groups/seen").unwrap();
     let mut events = group.members().unwrap().events();
-    // A group without a node counts as empty, so no `Joined` precedes `Synced`.
+    // The group's parent node is missing, which counts as an empty group, so no `Joined` precedes
+    // `Synced`.
     assert_eq!(next_event(&mut events).await, GroupEvent::Synced, "the parent node does not exist yet");
 
     assert!(group.join("a/b", b"").is_err(), "the id would not name a child of the group");
 
     let ann = anns_group.join("ann", b"one").unwrap();
-    let joined = match next_event(&mut events).await {
+    let new_member = match next_event(&mut events).await {
         GroupEvent::Joined(member) => member,
         other => panic!("{other:?}"),
     };
-    assert_eq!(&*joined.id, "ann");
-    assert_eq!(&*joined.payload, &b"one"[..]);
+    assert_eq!(&*new_member.id, "ann");
+    assert_eq!(&*new_member.payload, &b"one"[..]);
     // A member's `joined` field is the zxid that created its node.
-    assert_eq!(joined.joined, Some(with_timeout(ann.joined()).await.unwrap().created));
+    assert_eq!(new_member.joined, Some(with_timeout(ann.joined()).await.unwrap().created));
 
     ann.set_payload(b"two");
     match next_event(&mut events).await {
         GroupEvent::Updated(member) => {
             assert_eq!(&*member.payload, &b"two"[..]);
-            assert_eq!(member.joined, joined.joined);
+            assert_eq!(member.joined, new_member.joined);
         }
         other => panic!("{other:?}"),
     }

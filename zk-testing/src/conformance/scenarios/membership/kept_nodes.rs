@@ -62,15 +62,16 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
     assert_eq!(child_names(&other, "/up/here").await, [""; 0]);
 }
 
-/// A recipe that is dropped before the reply to its create must still delete its node. Here a
-/// second recipe has the same prefix and session, so a search by those alone could delete the wrong
-/// node.
+/// A `Kept` that is dropped before its create is answered must still delete its node, although it
+/// does not know the sequence number yet. Searching by name prefix and session is not enough,
+/// because a second `Kept` here has the same prefix and session.
 pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node(context: TestContext) {
     let line = context.line();
     let other = context.client().await;
     // The long timeout keeps the client from disconnecting while the proxy holds replies back.
     let client = context.connect_by(context.builder(&line.through).session_timeout(Duration::from_secs(60))).await;
-    // This first create also detects the server's capabilities, while replies still arrive.
+    // The client detects the server's capabilities with its first create, so that create must
+    // finish before the proxy holds replies back.
     client.create("/beside", b"").await.unwrap();
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
     let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
@@ -103,7 +104,7 @@ pub async fn a_kept_node_is_recreated_in_the_next_session_with_the_same_number(c
     let mut before = [wait_until_present(&kept[0]).await, wait_until_present(&kept[1]).await];
     let all = child_names(&other, "/next").await;
 
-    // The number must survive more than one expiry.
+    // The sequence number must survive more than one expiry.
     for _ in 0..3 {
         line.expire(&client).await;
         // The client is still offline. The recipe must use this data when it recreates the node.
@@ -229,7 +230,7 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
             pause(Duration::from_millis(5)).await;
         }
     };
-    // Waits for two refreshes.
+    // Each refresh increments the version of `touch`, so this waits for two refreshes.
     with_timeout(wait_for_touch_version_above(1)).await;
     assert_eq!(events_so_far(&mut parent), [], "the node does not change");
     let are_child_events = |events: Vec<(WatchedEventKind, String)>| {

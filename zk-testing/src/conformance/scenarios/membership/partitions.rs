@@ -80,11 +80,8 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     let owned_by_ann = release_revoked(&ann, owned_by_ann).await;
     let owned_by_bob = take_assigned(&bob, Vec::new()).await;
     // One member has two partitions, and the other has three.
-    assert!(
-        owned_by_ann.len().abs_diff(owned_by_bob.len()) == 1 && owned_by_ann.len() + owned_by_bob.len() == 5,
-        "{} of 5",
-        owned_by_ann.len()
-    );
+    assert_eq!(owned_by_ann.len().abs_diff(owned_by_bob.len()), 1);
+    assert_eq!(owned_by_ann.len() + owned_by_bob.len(), 5);
     assert!(owned_by_ann.iter().all(|partition| owned_by_bob.iter().all(|other| other.name() != partition.name())));
 
     // Bob leaves, but still holds his locks. Ann queues for them, and gets them when he drops them.

@@ -145,8 +145,8 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     let directory = Discovery::new(&client, "/base").unwrap().directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == INSTANCES).await;
 
-    // Each strategy, with the number of distinct instances that its picks may return. Random picks
-    // repeat a few instances, so half is a generous lower bound.
+    // Each range is the expected number of distinct instances among the picks. Random picks repeat
+    // a few instances, so half is a generous lower bound.
     for (strategy, distinct) in
         [(Strategy::RoundRobin, PICKS..=PICKS), (Strategy::Random, PICKS / 2..=PICKS), (Strategy::Sticky, 1..=1)]
     {
@@ -183,8 +183,8 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     wait_until_registered(&two).await;
     let directory = discovery.directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == 2).await;
-    // Two errors mark an instance as down. If all are down, `provider` uses them anyway, while
-    // `strict` picks none.
+    // Two errors mark an instance as down. `hides_last` decides what happens if all are down:
+    // `provider` uses them anyway, while `strict` picks none.
     let policy = DownPolicy { errors: 2, window: Duration::from_secs(3_600), hides_last: false };
     let provider = directory.provider(Strategy::RoundRobin).down_policy(policy);
     let strict = directory.provider(Strategy::Random).down_policy(DownPolicy { hides_last: true, ..policy });
@@ -217,7 +217,8 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
 }
 
 /// With `OnChange::Accept`, a registration adopts another client's edit, here port 99. A later
-/// `update` must keep that edit. It cannot change the service name, which is part of the path.
+/// `update` must keep that edit. `update` cannot change the service name, which is part of the
+/// path.
 pub async fn changes_by_other_clients_can_be_accepted(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;

@@ -52,9 +52,9 @@ impl ServerPair {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
-            // After a refusal, a real server closes the connection. That close must not race with
-            // the next step: after a wrong password for a live session, it also makes the server
-            // forget which connection that session has.
+            // After a refusal, a real server closes the connection. Wait for the close, because it
+            // can affect the next step: if the client gave a wrong password for a live session, the
+            // close also makes the server forget that session's existing connection.
             if real_response.is_some() {
                 self.expect_real_server_to_close(client, &mut stream)?;
             }
@@ -74,7 +74,8 @@ impl ServerPair {
     fn connect_frames(&self, handshake: &Handshake) -> (Vec<u8>, Vec<u8>) {
         let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
             let (session_id, passwd) = self.id_and_password(&handshake.session, credentials_of);
-            // The client claims to be `zxids_ahead` of the server, or else to have seen nothing.
+            // With `zxids_ahead`, the client claims the server's zxid plus that offset. Without it,
+            // the client sends zero.
             let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
             let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
             let request =
@@ -130,7 +131,7 @@ impl ServerPair {
         (memory_id, stream)
     }
 
-    /// If both responses open a new session, gives it one number by which it is compared.
+    /// If both responses open a new session, maps both session ids to the same number.
     fn number_new_session(&mut self, memory: &ConnectResponse, real: &ConnectResponse) {
         let number = self.next_session_number;
         let is_new = self.memory_normalizer.session(memory.session_id.0).is_none()

@@ -6,8 +6,8 @@
 //!
 //! For the real server, consecutive requests of one client are collected in a [`Batch`].
 //! `send_batch_and_compare` runs before another client may send, so both servers handle requests in
-//! the same order. A client's watch events are compared with its next reply, which they precede. A
-//! ping forces such a reply.
+//! the same order. Watch events are checked later, when their recipient reads its next reply,
+//! because a server sends them before that reply. To check them sooner, the test sends a ping.
 //!
 //! Pipelining would make the outcome of some steps depend on timing. Such a step `runs_alone`, in a
 //! batch of its own. There are three kinds:
@@ -120,7 +120,7 @@ enum Expected {
     Frame {
         line: String,
         op: Option<OpCode>,
-        /// If set, frames with the same step number here may arrive in any order.
+        /// The step that caused this event, if that step's events may arrive in any order.
         unordered_in_step: Option<usize>,
     },
     Closed,
@@ -134,7 +134,7 @@ struct SentRequest<'a> {
     body: &'a Body,
 }
 
-/// Requests of one client that the real server has yet to get.
+/// Requests of one client that have not been sent to the real server yet.
 #[derive(Default)]
 struct Batch {
     client: usize,
@@ -142,6 +142,7 @@ struct Batch {
     bytes: BytesMut,
 }
 
+/// A mismatch between the lines that a client got from the two servers.
 #[derive(Debug)]
 pub(crate) struct Difference {
     pub(crate) client: usize,
@@ -152,8 +153,8 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
-    /// Summarizes the difference without xids, zxids and data, so that it can be recognized in a
-    /// shrunk sequence of steps.
+    /// Summarizes the difference without xids, zxids and data, so that it can be recognized when a
+    /// failing test is rerun with fewer steps.
     pub(crate) fn kind(&self) -> String {
         let outcome = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
@@ -260,7 +261,8 @@ impl ServerPair {
         self.compare_action(client, Action::Call { op, body, damage: Damage::None });
     }
 
-    /// Lets time pass in memory, and waits until the real server has sent the same frames.
+    /// Advances the in-memory server's clock, and waits until the real server has sent the same
+    /// frames.
     pub(crate) fn pass_time(&mut self, time: Duration) -> Result<(), Difference> {
         self.now = self.now + time;
         self.memory.handle_timeout(self.now);
@@ -268,7 +270,7 @@ impl ServerPair {
         (0..CLIENTS).try_for_each(|client| self.receive_and_compare(client))
     }
 
-    /// Cuts the in-memory server off from its quorum, like the real one.
+    /// Makes the in-memory server read-only, to match a real server that loses its quorum.
     pub(crate) fn lose_quorum(&mut self, kind: ReadOnly) -> Result<(), Difference> {
         self.memory.set_read_only(Some(kind), self.now);
         // The server forgets local sessions.
@@ -279,6 +281,7 @@ impl ServerPair {
         self.send_batch_and_compare()
     }
 
+    /// Compares the outstanding replies and watch events of all clients.
     pub(crate) fn compare_all_pending(&mut self) -> Result<(), Difference> {
         (0..CLIENTS).try_for_each(|client| self.ping_and_compare(client))
     }
@@ -328,8 +331,9 @@ impl ServerPair {
         self.batch.bytes.extend_from_slice(for_real);
     }
 
-    /// Queues the in-memory server's output as the expected frames of each recipient. Returns the
-    /// watch events, each with its recipient.
+    /// Queues the in-memory server's output as the expected frames of each recipient. `request` is
+    /// the request that caused the output, if any. Returns the watch events, each with its
+    /// recipient.
     fn queue_expected_output(&mut self, request: Option<SentRequest<'_>>) -> Vec<(usize, Frame)> {
         // The events for the ephemeral nodes of a closed session come in no defined order.
         let is_closing = request.is_some_and(|request| request.op == OpCode::CloseSession);
