@@ -110,7 +110,7 @@ impl Server {
             OpCode::GetData => &self.child,
             OpCode::GetChildren if is_root => &self.names,
             OpCode::GetChildren2 if is_root => &self.names_and_stat,
-            op => panic!("the cache makes no request {op:?}"),
+            op => panic!("unexpected request from the cache: {op:?}"),
         }
     }
 }

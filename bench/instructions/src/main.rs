@@ -2,8 +2,8 @@
 //! Without arguments, it prints the names of the cases.
 //!
 //! `.ci/nightly instructions` runs each case under valgrind with two numbers of iterations. The
-//! difference is the cost of an iteration, to the instruction, on a machine with any load. The rest
-//! of `bench` measures time.
+//! difference gives the exact instruction count of one iteration, regardless of the machine's load.
+//! The rest of `bench` measures time.
 
 mod cache;
 mod codec;

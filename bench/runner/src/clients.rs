@@ -20,7 +20,9 @@ pub(crate) enum Speed {
     Slow,
 }
 
-/// Whether a client is pinned to one core or gets both, under `Placement::SeparateCores`.
+/// How many threads a client uses. The benchmark runs on two cores: under
+/// `Placement::SeparateCores`, a client with one thread is pinned to one of them, and others get
+/// both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
     One,

@@ -39,7 +39,7 @@ fn main() -> Result<()> {
         update_results(plans, contention_cases, &options)?;
     }
     if !options.only_draws {
-        // Returns at once unless the fleet is selected.
+        // Returns at once unless the workload `fleet` is selected.
         fleet::run(&options, &describe_machine())?;
     }
     Ok(())

@@ -9,6 +9,9 @@ use crate::{Result, clients::Speed, contention::cases, fleet, options::Options};
 /// `--scale` does not reduce a workload below this.
 const MIN_OPERATIONS: usize = 16;
 
+/// A fast client performs this many times as many operations as a medium one.
+const FAST_TO_MEDIUM_RATIO: usize = 5;
+
 /// How a workload is run, and which metrics its table shows.
 pub(crate) struct Plan {
     pub(crate) name: &'static str,
@@ -269,7 +272,8 @@ impl Plan {
     pub(crate) fn operations(&self, speed: Speed, options: &Options) -> usize {
         let scaled = |operations: usize| (operations as f64 * options.scale) as usize;
         if self.workload.needs_real_server() {
-            // These workloads share the minimum of `tree`: one parent with its children.
+            // `tree` needs at least one parent with its children. The other real-server workloads
+            // use the same minimum.
             return scaled(self.operations).max(TREE_CHILDREN + 1);
         }
         // The cost per watch or session depends on how many there are. So these workloads ignore
@@ -279,8 +283,8 @@ impl Plan {
         }
         let operations = match speed {
             Speed::Fast if !options.uses_real_server => self.operations,
-            // A medium client does a fifth, as does a fast one that a real server slows down.
-            Speed::Fast | Speed::Medium => (self.operations / 5).max(self.slow_operations),
+            // A real server slows a fast client down, so that client counts as medium.
+            Speed::Fast | Speed::Medium => (self.operations / FAST_TO_MEDIUM_RATIO).max(self.slow_operations),
             Speed::Slow => self.slow_operations,
         };
         scaled(operations).max(MIN_OPERATIONS)

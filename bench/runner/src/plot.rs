@@ -18,6 +18,9 @@ const ROW_HEIGHT: f64 = 22.0;
 const HEADER_HEIGHT: f64 = 64.0;
 /// The room below the bars, for the labels of the axis.
 const FOOTER_HEIGHT: f64 = 30.0;
+/// The distance from the top of a row to the baseline of its text.
+const TEXT_OFFSET: f64 = 13.0;
+const MIN_BAR_WIDTH: f64 = 2.0;
 
 /// Colours that are distinct for colour-blind readers too, and legible on white and on near-black.
 pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f}.title{font-weight:600;font-size:15px}.note{fill:#57606a}\
@@ -126,14 +129,25 @@ fn draw_row(svg: &mut String, axis: &LogAxis, y: f64, client: &str, spread: &Spr
     };
     let end = axis.x_of(spread.median);
     let middle = y + BAR_HEIGHT / 2.0;
-    _ = write!(svg, "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>", LABEL_WIDTH - 8.0, y + 13.0);
+    _ = write!(
+        svg,
+        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>",
+        LABEL_WIDTH - 8.0,
+        y + TEXT_OFFSET
+    );
     _ = write!(
         svg,
         "<rect class=\"{class}\" x=\"{LABEL_WIDTH}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR_HEIGHT}\" rx=\"2\"/>",
-        (end - LABEL_WIDTH).max(2.0)
+        (end - LABEL_WIDTH).max(MIN_BAR_WIDTH)
     );
     let from = axis.x_of(spread.min);
     let to = axis.x_of(spread.max);
     _ = write!(svg, "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>");
-    _ = write!(svg, "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>", to.max(end) + 6.0, y + 13.0, spread.median);
+    _ = write!(
+        svg,
+        "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>",
+        to.max(end) + 6.0,
+        y + TEXT_OFFSET,
+        spread.median
+    );
 }

@@ -15,14 +15,13 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn start(command: &mut Command) -> Result<Self> {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        // Both streams are piped, so neither this `ok_or` nor the one in `ask` can fail.
-        let output = BufReader::new(child.stdout.take().ok_or("it is piped")?);
+        let output = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?);
         Ok(Self { child, output })
     }
 
     /// Writes a line, and returns the numbers of the answer.
     pub(crate) fn ask(&mut self, command: &str) -> Result<Vec<u64>> {
-        writeln!(self.child.stdin.as_mut().ok_or("it is piped")?, "{command}")?;
+        writeln!(self.child.stdin.as_mut().ok_or("stdin is not piped")?, "{command}")?;
         Ok(self.read_line()?.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
     }
 

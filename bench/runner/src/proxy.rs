@@ -47,8 +47,8 @@ impl Traffic {
     }
 }
 
-/// Starts a proxy that adds the whole `round_trip` to replies and events. Clients cannot tell that
-/// from half of it in each direction.
+/// Starts a proxy that adds the whole `round_trip` to replies and events. To a client, that looks
+/// the same as half the delay in each direction.
 pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traffic>) -> io::Result<Proxy> {
     // The closure serves one connection. It gets the sockets to the client and to the server.
     Proxy::start_reserved_with(server, move |client, server| {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_four_letter_word_is_not_allocated_as_a_length() {
+    fn reading_a_four_letter_word_as_a_frame_allocates_no_large_buffer() {
         let mut eof = Eof { buffer_len: 0 };
 
         // Read as a length prefix, `srvr` announces a frame of almost 2 GB.

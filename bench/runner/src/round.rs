@@ -133,8 +133,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_that_is_ready_without_all_nodes_has_no_figures() {
-        // A tree of about 100,000 nodes has a root, and 990 parents with 100 children each.
+    fn a_tree_measurement_is_rejected_if_nodes_are_missing() {
+        // A tree of about 100,000 nodes has a root, and 990 parents with 100 children each:
+        // 1 + 990 * 101 = 99,991.
         assert_eq!(check(Workload::Tree, &[("nodes", 99_991.0)]), Ok(()));
         assert_eq!(check(Workload::Tree, &[("nodes", 66_525.0)]), Err("it has 66525 of 99991 nodes".into()));
         assert!(check(Workload::Tree, &[("cache_ms", 1.0)]).is_err());

@@ -43,7 +43,7 @@ impl Server {
         command.arg(binary_folder().join("bench-server")).arg(certificate).arg(key).stdout(Stdio::piped());
         let mut process = command.spawn()?;
         let mut line = String::new();
-        BufReader::new(process.stdout.take().ok_or("it was piped")?).read_line(&mut line)?;
+        BufReader::new(process.stdout.take().ok_or("stdout is not piped")?).read_line(&mut line)?;
         let (plain, tls) = line.trim().split_once(' ').ok_or("bench-server told no addresses")?;
         Ok(Self::Mock { process, plain: plain.to_owned(), tls: tls.to_owned() })
     }
@@ -60,7 +60,8 @@ impl Server {
         write_in_bulk(&client, paths.map(|path| Op::create(path, &SMALL_DATA)))?;
         // Warms up the server's JIT compiler, with single and then with batched reads.
         read_whole_tree(&client)?;
-        read_whole_tree(&client.with_small_nodes(4096))?;
+        let max_node_bytes = 4096;
+        read_whole_tree(&client.with_small_nodes(max_node_bytes))?;
         client.close().wait();
         let proxy = delay.map(|delay| proxy::start(server.address(), delay, Default::default())).transpose()?;
         Ok(Self::Real(Box::new(server), proxy))

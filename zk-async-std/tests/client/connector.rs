@@ -86,7 +86,7 @@ fn connect_error_includes_the_connector_error() -> Outcome {
 }
 
 #[test]
-fn a_connector_keeps_the_dedicated_thread() -> Outcome {
+fn a_connector_runs_on_the_dedicated_thread() -> Outcome {
     let server = TestServer::start()?;
     let connector = Connector::new(|host: String, port| async move {
         assert_eq!(std::thread::current().name(), Some("zookeeper"));

@@ -1,4 +1,4 @@
-//! The client on async-std: what the conformance suite cannot show.
+//! Tests that are specific to async-std. The conformance suite covers what all runtimes share.
 
 mod connector;
 mod smol_executor;

@@ -1,5 +1,5 @@
 //! Clients that are dropped in any state leave nothing: no thread, no file descriptor, no session.
-//! The conformance suite has the states that all adapters share.
+//! The conformance suite tests the cases that are not specific to the blocking client.
 
 #![cfg(target_os = "linux")]
 
@@ -53,9 +53,10 @@ fn assert_no_leak(what: &str, server: &TestServer, act: impl FnOnce()) {
 #[test]
 fn clients_that_are_dropped_leave_nothing() {
     // The test counts the resources of a whole process, so it reruns itself in a child process.
-    // The arguments are a filter that selects this test, and a shell command that prepares the
-    // child. `true` does nothing.
-    if !crate::enter_own_process("dropped_leave_nothing", "true") {
+    // Only the child continues past the `if`.
+    let test_name_filter = "dropped_leave_nothing";
+    let no_op_shell_setup = "true";
+    if !crate::enter_own_process(test_name_filter, no_op_shell_setup) {
         return;
     }
     let server = TestServer::start().unwrap();
@@ -67,12 +68,13 @@ fn clients_that_are_dropped_leave_nothing() {
         drop(client);
     });
     // A thread in `wait` may do the client's socket IO in place of the background thread. The next
-    // two cases drop the client just after such waits (any large number would do), and during one.
+    // case drops the client right after many such waits. The one after it drops the client during a
+    // wait.
     assert_no_leak("a client that was busy a moment ago", &server, || {
         let client = connect(&server);
         assert!((0..200).all(|_| client.exists("/").wait().is_ok()));
     });
-    assert_no_leak("a client that is dropped by a future that is waited for", &server, || {
+    assert_no_leak("a client that is dropped inside `wait`", &server, || {
         let client = connect(&server);
         async move {
             client.exists("/").await.unwrap();

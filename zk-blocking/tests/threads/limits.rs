@@ -9,7 +9,8 @@ const LIMIT: Duration = Duration::from_millis(50);
 /// How much later a timeout may end a call on a busy machine.
 const GRACE: Duration = Duration::from_millis(400);
 
-/// After this many serial requests, callers read the socket instead of the background thread.
+/// Makes enough serial requests that callers take over reading the socket from the background
+/// thread.
 fn let_callers_read_the_socket(client: &Client) {
     make_serial_requests(client, 100);
 }

@@ -15,8 +15,8 @@ fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
     let (server, client) = server_and_client();
 
     for round in 0..50 {
-        // A caller waits in the mio poll at first, and in a blocking read after many uninterrupted
-        // requests. So the number of requests before the disconnect varies.
+        // A caller waits in the mio poll at first, but switches to blocking reads after many
+        // uninterrupted requests. Each round makes more requests, to test both ways of waiting.
         make_serial_requests(&client, round);
         // A paused server does not answer, so the next request stays pending until the cut.
         server.pause();
@@ -85,8 +85,8 @@ fn waiting_threads_reconnect_to_a_restarted_server() {
         let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| make_serial_requests(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
-            // Lets the client reconnect before the next restart. Without `resend`, the client gives
-            // up on a read that is in flight during repeated disconnects.
+            // Lets the client reconnect before the next restart. By default, a read fails if it is
+            // in flight during repeated disconnects. `resend` keeps resending it.
             wait_or_panic(client.exists("/").resend()).unwrap();
         }
     });

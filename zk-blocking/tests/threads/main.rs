@@ -55,7 +55,7 @@ struct PanickingWaker;
 
 impl Wake for PanickingWaker {
     fn wake(self: Arc<Self>) {
-        panic!("this is a test");
+        panic!("deliberate panic of PanickingWaker");
     }
 }
 
@@ -65,7 +65,7 @@ fn wait_or_panic<F: IntoFuture>(future: F) -> F::Output {
     future.wait_timeout(TIMEOUT).expect("timed out")
 }
 
-/// Waits for a condition that only the server shows.
+/// Polls `condition` until it holds, and panics after [`TIMEOUT`].
 #[track_caller]
 fn eventually(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;

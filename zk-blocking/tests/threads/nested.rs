@@ -28,7 +28,8 @@ fn waits_can_be_nested() {
 fn requests_of_a_future_are_sent_while_it_does_other_work() {
     let (server, client) = server_and_client();
 
-    // A thread drives the client after enough requests in a row. The rounds cover both states.
+    // This thread starts to drive the client after enough requests in a row. The rounds cover the
+    // time before and after that switch.
     for round in 0..100 {
         let path = format!("/{round}");
         wait_or_panic(async {
@@ -38,7 +39,7 @@ fn requests_of_a_future_are_sent_while_it_does_other_work() {
             created.await
         })
         .unwrap();
-        // An ordinary request, which counts towards those requests in a row.
+        // An ordinary blocking request, which brings that switch closer.
         wait_or_panic(client.exists("/")).unwrap();
     }
 }
@@ -55,7 +56,8 @@ fn a_future_that_blocks_delays_no_other_thread() {
             // After these requests, this thread drives the client.
             make_serial_requests(client, 20);
             wait_or_panic(async {
-                // This thread would send the request itself after the poll, but blocks first.
+                // `send` only queues the request. This thread would write it once the future
+                // yields, but the future blocks in `recv` instead.
                 let sent = client.exists("/").send();
                 busy_sender.send(()).unwrap();
                 done.recv().unwrap();
@@ -162,7 +164,8 @@ fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
         })
     });
 
-    // In another thread, because a caller that is held up would miss its own time limit too.
+    // The calls run in another thread, because a caller that is stuck polling the task could not
+    // notice its own timeout.
     thread::spawn(move || sender.send((0..500).all(|_| client.exists("/").wait().is_ok())));
 
     assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(true));

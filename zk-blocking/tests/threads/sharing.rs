@@ -135,9 +135,9 @@ fn the_background_thread_takes_over_again_after_a_slow_reply() {
 }
 
 #[test]
-fn closing_reaches_a_thread_that_waits() {
+fn close_fails_the_request_of_another_waiting_thread() {
     // This client stays open, to show that closing the others ends only their own sessions.
-    let (server, client) = server_and_client();
+    let (server, bystander) = server_and_client();
 
     // Repeats the race between `close` and the other thread's requests.
     for _ in 0..50 {
@@ -159,8 +159,8 @@ fn closing_reaches_a_thread_that_waits() {
         assert!(matches!(waiting.join().unwrap(), Error::Ended { end: End::Closed, .. }));
     }
 
-    assert_eq!(server.sessions().len(), 1, "only the first client's session is left");
-    drop(client);
+    assert_eq!(server.sessions().len(), 1, "only the bystander's session should be left");
+    drop(bystander);
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn next_timeout_returns_the_next_event_or_times_out() {
     assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
     wait_or_panic(client.create("/a", b"")).unwrap();
 
-    // The wait has not timed out, there is an item, and that item is not a `WatchEnd`.
+    // The three `unwrap`s rule out a timeout, the end of the stream, and a `WatchEnd`.
     let event = watcher.next_timeout(Duration::from_secs(10)).unwrap().unwrap().unwrap();
     assert_eq!(event.kind, WatchedEventKind::NodeCreated);
     assert_eq!(&event.path[..], "/a");
@@ -52,11 +52,14 @@ fn large_data_round_trips() {
     // After several requests in a row, this thread reads the replies itself. The background thread
     // reads the replies to the pipelined requests below. The exact counts do not matter.
     for _ in 0..20 {
-        assert!(wait_or_panic(client.get_data("/large")).unwrap().0 == data, "byte for byte");
+        assert!(
+            wait_or_panic(client.get_data("/large")).unwrap().0 == data,
+            "the data read differs from the data written"
+        );
     }
     let reads = [(); 8].map(|()| client.get_data("/large").send());
     for read in reads {
-        assert!(wait_or_panic(read).unwrap().0 == data, "byte for byte");
+        assert!(wait_or_panic(read).unwrap().0 == data, "the data read differs from the data written");
     }
 }
 

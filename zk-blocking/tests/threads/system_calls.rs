@@ -51,7 +51,7 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
         }
         failed_attempts.push(calls);
     }
-    panic!("{REQUESTS} requests cost {failed_attempts:?}");
+    panic!("expected one write and one read for each of {REQUESTS} requests, but counted {failed_attempts:?}");
 }
 
 /// Returns whether a typical request cost only one write and one read: it needed no poll, and no
@@ -59,12 +59,13 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
 fn has_no_overhead(calls: &Calls) -> bool {
     let [writes, polls, reads] =
         ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
-    let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
+    let expected_writes_and_reads = 2 * REQUESTS;
+    let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(expected_writes_and_reads + polls);
     // The background thread checks on a timer, so a slower run has more takeover checks.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
     // A caller normally waits in a blocking read with a short timeout. If a reply takes longer, the
-    // caller uses `epoll_wait` for a while instead. That is common on a busy machine, so only half
-    // of the requests have to do without a poll.
+    // caller uses `epoll_wait` for a while instead. That is common on a busy machine, so up to half
+    // of the requests may poll.
     let max_polls = REQUESTS / 2;
     // A slack of 2 % allows for heartbeats.
     let max_extra_calls = takeover_checks + REQUESTS / 50;
@@ -73,7 +74,7 @@ fn has_no_overhead(calls: &Calls) -> bool {
 
 #[test]
 #[ignore = "the other test runs this under strace"]
-fn the_example() {
+fn traced_child() {
     if let Ok(servers) = env::var(SERVERS) {
         ping_pong::ping_pong(&servers, REQUESTS as u32).unwrap();
     }
@@ -88,7 +89,7 @@ fn trace_ping_pong() -> String {
         .args(["--follow-forks", "--quiet=all", "--signal=none", "--absolute-timestamps=unix,us", "--output"])
         .arg(&trace)
         .arg(env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "--nocapture", "system_calls::the_example"])
+        .args(["--ignored", "--exact", "--nocapture", "system_calls::traced_child"])
         .env(SERVERS, server.connect_string())
         .output()
         .unwrap();

@@ -57,9 +57,10 @@ fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
             "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
-    // OpenSSL prints a subject's parts in the reverse of the servers' order. `Acl::parse_list`
-    // turns `O = Lab, CN = app` of OpenSSL 3.0 into `CN=app,O=Lab`. Later versions print no spaces
-    // around `=`, so it cannot recognize their subjects.
+    // OpenSSL prints a subject's parts in the reverse of the servers' order. For example, OpenSSL
+    // 3.0 prints `O = Lab, CN = app`. `Acl::parse_list` recognizes that form by the spaces around
+    // `=`, and has already corrected the order. Later OpenSSL versions omit these spaces, so their
+    // subjects stay reversed and need the warning.
     let was_typed = |text: &str| arguments.iter().any(|argument| argument.contains(text));
     let is_order_corrected = was_typed("CN = ") && !was_typed("CN=");
     if !is_order_corrected && subjects().any(looks_reversed) {
@@ -78,9 +79,9 @@ fn looks_reversed(subject: &str) -> bool {
     keys.skip_while(|key| !matches!(*key, "C" | "DC" | "O")).any(|key| key == "CN")
 }
 
-/// Parses the value of `find --acl`, and returns each valid reading: as a list of entries, and as a
-/// single entry whose id may contain commas.
-/// The second reading finds an ACL that a program has [stored unsplit](looks_like_several).
+/// Parses the value of `find --acl`, and returns the ACLs to search for. The text is parsed both as
+/// a list of entries and as a single entry whose id may contain commas. The latter finds an ACL
+/// that a program has [stored as one entry](looks_like_several).
 pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     // Servers store no entry of the scheme `auth`.
     let single_entry = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
@@ -117,7 +118,7 @@ pub(crate) fn open_if_empty(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() { Acl::open() } else { acl }
 }
 
-/// Returns whether an ACL says nothing but that all clients may do everything.
+/// Returns whether every entry is `world:anyone:cdrwa`.
 pub(crate) fn is_open(acl: &[Acl]) -> bool {
     acl.iter().all(|entry| *entry == Acl::anyone(Perms::ALL))
 }
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hidden_hash_is_taken_from_the_same_user() {
+    fn a_masked_hash_is_taken_from_the_same_user() {
         struct Case {
             acl: &'static str,
             known: &'static str,

@@ -45,7 +45,7 @@ pub(crate) enum Compared {
         first: Content,
         second: Option<Content>,
     },
-    /// The node is persistent only in the second tree.
+    /// The node is persistent in the second tree, and missing or ephemeral in the first.
     OnlyInSecond {
         path: String,
         second: Content,
@@ -109,7 +109,7 @@ fn is_persistent(content: &Content) -> bool {
 }
 
 fn differs(first: &Content, second: &Content) -> bool {
-    // Some releases return null data as empty data.
+    // Some server releases return null data as empty data.
     let data = |content: &Content| content.node.data.clone().unwrap_or_default();
     if data(first) != data(second) {
         return true;
@@ -127,8 +127,8 @@ pub(crate) struct QuotaDifference {
     pub(crate) second: Option<Quota>,
 }
 
-/// Compares the quotas in two trees. Ignores quotas that only the second tree has: its operator has
-/// set them.
+/// Compares the quotas in two trees. Ignores quotas that only the second tree has, because they are
+/// the choice of that tree's operator.
 pub(crate) fn compare_quotas(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<Vec<QuotaDifference>, Failure> {
     let first_quotas = read_quotas(first)?;
     if first_quotas.is_empty() {

@@ -112,7 +112,8 @@ impl Counter {
 
     /// On Keeper, removes the data changes of one child from the count. Does nothing on ZooKeeper.
     fn subtract_data_changes(&mut self, child: &Stat) {
-        // A child that has changed since `keeper_zxid` may have changes that `cversion` lacks.
+        // The child is read after its parent. If it has changed since `keeper_zxid`, its `version`
+        // may count changes that the parent's `cversion` did not include yet.
         let are_changes_counted = self.keeper_zxid.is_some_and(|zxid| child.mzxid <= zxid);
         let data_changes = child.version;
         // Skip the correction if either number has wrapped around, or the result would be negative.
@@ -139,8 +140,8 @@ pub(crate) struct LaggingCounter {
     pub(crate) in_source: u32,
     /// A lower bound for the copy's counter, once all its children exist.
     pub(crate) in_copy: u32,
-    /// The highest sequence number in the name of a child. Numbers from `in_source` on are ignored,
-    /// because the source's counter had not issued them when it was read.
+    /// The highest sequence number in the name of a child. Only numbers below `in_source` count,
+    /// because the source had issued no others when its counter was read.
     highest_child_number: Option<u32>,
 }
 
@@ -168,7 +169,7 @@ impl PendingParent {
         self.highest_child_number = self.highest_child_number.max(number);
         self.source.subtract_data_changes(source);
         match (&mut self.copy, copy) {
-            (Some(counter), Some(child)) => counter.subtract_data_changes(child),
+            (Some(copy_counter), Some(copied_child)) => copy_counter.subtract_data_changes(copied_child),
             _ => self.missing_children += 1,
         }
     }
@@ -262,8 +263,7 @@ mod tests {
 
     #[test]
     fn the_counter_is_correct_even_after_cversion_wraps() {
-        // `cversion` is negative in all rows but the second. In the first, it is -1, so the sum
-        // wraps too.
+        // The rows give a `cversion` of -1, 9, `i32::MIN` and -7. The negative ones have wrapped.
         for (counter, num_children) in [(0, 1), (6, 3), (1 << 30, 0), (i32::MAX, 5)] {
             let cversion = i32::wrapping_mul(counter, 2).wrapping_sub(num_children);
             let stat = Stat { cversion, num_children, ..Stat::default() };

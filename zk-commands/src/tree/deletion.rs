@@ -29,7 +29,8 @@ pub(crate) struct Deletion<'a> {
     /// The number of deleted nodes, which the signal-handling thread can read too.
     deleted: &'a CompletedCount,
     needs_another_round: bool,
-    /// Nodes without permission to list their children. They can be deleted if they have none.
+    /// Nodes whose children this session may not list. Such a node can still be deleted if it is a
+    /// leaf.
     unlistable: BTreeMap<String, Failure>,
     /// Nodes that cannot be deleted, so that their parents cannot either.
     undeletable: BTreeSet<String>,
@@ -100,7 +101,8 @@ impl<'a> Deletion<'a> {
         self.delete(&batch)
     }
 
-    /// Deletes nodes, children first. Counts all that were deleted, also after a failure.
+    /// Deletes `paths` in order, and returns the first failure. The results after that failure are
+    /// still handled, so that every deleted node is counted.
     fn delete(&mut self, paths: &[String]) -> Result<(), Failure> {
         let mut outcome = Ok(());
         for delete in bulk::apply(self.session, paths.iter().map(|path| Op::delete(path.as_str(), None))) {
@@ -123,7 +125,7 @@ impl<'a> Deletion<'a> {
                     self.session.failures.report(failure);
                     self.undeletable.insert(path.to_owned());
                 }
-                None if self.is_above_undeletable(path) => {
+                None if self.has_undeletable_descendant(path) => {
                     self.undeletable.insert(path.to_owned());
                 }
                 // Another client has created a child.
@@ -133,14 +135,14 @@ impl<'a> Deletion<'a> {
                 self.session.failures.report(Failure::from(error).about(path));
                 self.undeletable.insert(path.to_owned());
             }
-            // The next round shows whether it is still there.
+            // The next round shows whether the node still exists.
             Err(Error::Lost) => self.needs_another_round = true,
             Err(error) => return Err(Failure::from(error).about(path)),
         }
         Ok(())
     }
 
-    fn is_above_undeletable(&self, path: &str) -> bool {
+    fn has_undeletable_descendant(&self, path: &str) -> bool {
         let below = format!("{path}/");
         // In the sorted set, the paths with this prefix come directly after the prefix itself.
         self.undeletable.range(below.clone()..).next().is_some_and(|undeletable| undeletable.starts_with(&below))

@@ -9,12 +9,13 @@
 //! `NodeExists`. So the import must advance the counter to at least 42.
 //!
 //! Advancing a counter by one is a *step*, and costs a create and a delete. `--max-counter-steps`
-//! limits the steps of the whole import. This file spends them on each [`Goal`] in turn:
+//! limits the steps of the whole import. This module spends them on each [`Goal`] in turn:
 //!
-//! 1. `AboveSequential`: the counter passes the children in the file, and reaches 42.
+//! 1. `AboveSequential`: the counter reaches 42, one above the highest sequential child.
 //! 2. `Required`: it reaches the value that `zk export --counters` has stored, say 50 if the last
 //!    items had been deleted. Without a stored value, this is the same as the first goal.
-//! 3. The optional goals: it passes children whose names are only possibly sequential.
+//! 3. The optional goals: it also exceeds the numbers in names that may or may not be sequential,
+//!    such as `node10000000077`.
 //!
 //! A counter that misses `Required` is *skipped*, which the import reports as a failure.
 //!
@@ -65,8 +66,8 @@ impl FileCounters {
     /// Sets each counter's [`Baseline`], its value before any steps: the counter on the server (0
     /// for a new node), plus the children that `plan` creates.
     pub(crate) fn read_baselines(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
-        // Read only the counters that may need steps, or a note about an ignored name.
-        self.by_path.retain(|_, counter| counter.is_relevant());
+        // Keep only the counters that may need steps, or that `note_ignored_names` reports.
+        self.by_path.retain(|_, counter| counter.may_need_steps_or_note());
         let paths: Vec<&str> = self.by_path.keys().map(String::as_str).collect();
         let values = plan.next_numbers(&paths)?;
         for (counter, value) in self.by_path.values_mut().zip(values) {
@@ -105,7 +106,8 @@ impl FileCounters {
         }
     }
 
-    /// Returns the number that the next sequential child of a node gets after the import.
+    /// Returns the number that the next sequential child of a node gets after the import, or 0 if
+    /// the node's counter is not tracked or not imported.
     pub(super) fn final_value(&self, path: &str) -> u32 {
         self.by_path.get(path).and_then(NodeCounter::final_value).unwrap_or(0)
     }

@@ -39,9 +39,9 @@ impl<'a> ImportForecast<'a> {
 
     /// Prints the warnings.
     ///
-    /// If the file omits the counters, `omitted_counters` is a finder that has visited all nodes.
-    /// It holds the *lags*: the counters that are lower in the copy than in the source, if an
-    /// import only recreates the children.
+    /// `omitted_counters` is `Some` if the file omits the counters. It must have visited all
+    /// exported nodes, and yields the counters that would end up lower than in the source if an
+    /// import took no steps.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);
@@ -73,7 +73,7 @@ impl<'a> ImportForecast<'a> {
         // An import recovers some counters from child names, for example 42 from `item-0000000041`.
         // Warn only of those that still end up too low.
         let mut lost = omitted.finish();
-        lost.retain(|lag| self.counters.final_value(&lag.path) < lag.in_source);
+        lost.retain(|counter| self.counters.final_value(&counter.path) < counter.in_source);
         if let Some(first) = lost.first() {
             let loss_phrase = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };
             note(format_args!(

@@ -14,10 +14,12 @@
 //! | `node10005000000` | `CostlyGuess` | may be `node1` and 5,000,000, which takes many |
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
 //!
-//! A file from `export --counters` contains the counter, which then decides the kind. A number
-//! below it is `Sequential`, and one far above it is `Unrelated`. A number at or slightly above it
-//! may belong to a child that was created during the export. It gets the lowest priority, that of
-//! a `CostlyGuess`.
+//! A file from `export --counters` contains the counter, so the form of a name does not matter.
+//! The kind then depends on how the child's number compares with the exported counter:
+//!
+//! * Lower: `Sequential`.
+//! * Equal or slightly higher: `CostlyGuess`. The child may have been created during the export.
+//! * Far higher: `Unrelated`. The counter cannot plausibly have issued that number.
 
 use zk_proto::path;
 
@@ -26,8 +28,8 @@ use super::sequential_names::NameKind;
 /// A value that a counter should reach.
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
-    /// Above all `Sequential` children, so that no sequential create collides with one. This is the
-    /// most urgent part of `Required`, so all counters get these steps first.
+    /// Above all `Sequential` children, so that no sequential create collides with one. These steps
+    /// also count towards `Required`, but all counters get them first.
     AboveSequential,
     /// The exported value, so that not even the number of a deleted child is used again. Without an
     /// exported value, the same as `AboveSequential`. An import that lacks the steps for this goal
@@ -124,13 +126,15 @@ impl NodeCounter {
         self.steps_to(goal) > 0
     }
 
-    /// Returns whether the counter may need steps, or a message about an ignored name.
-    pub(super) fn is_relevant(&self) -> bool {
+    /// Returns whether the counter may need steps, or the import may have to print a note because
+    /// it [ignores a name](Self::ignores_a_name).
+    pub(super) fn may_need_steps_or_note(&self) -> bool {
         self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(|goal| self.value_of(goal) > 0)
     }
 
     /// Returns whether a sequential create could get the number of an existing child.
-    /// `Required` does not matter here: what it adds are the numbers of deleted children.
+    /// A counter that misses only `Required` reuses numbers of deleted children, which cannot
+    /// collide.
     pub(super) fn may_collide(&self) -> bool {
         self.misses(Goal::AboveSequential)
             || self.misses(Goal::AboveCheapGuesses)
@@ -140,8 +144,8 @@ impl NodeCounter {
     /// Returns whether the import deliberately disregards the number of some child. Either the name
     /// looks like a timestamp or a hash, or the budget does not cover an optional goal.
     pub(super) fn ignores_a_name(&self) -> bool {
-        // A goal is optional only if its value exceeds that of `Required`. Otherwise, missing it
-        // also misses `Required`, which is reported as a failure.
+        // Only goals above `Required` count here. A counter that misses any other goal misses
+        // `Required` too, and the import reports that as a failure instead.
         let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);
         self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(misses_optional)
     }

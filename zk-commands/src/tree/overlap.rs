@@ -26,14 +26,15 @@ pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool,
     Ok(are_paths_nested && is_same_ensemble(first, second)?)
 }
 
-/// Returns whether both sessions draw their zxids from one counter.
+/// Returns whether both sessions are on one ensemble, by committing through them in turns.
 ///
-/// With two counters, a switch to the one that is behind shows a lower zxid. Each side commits
-/// several times in a row, so that equal counters drift apart. If both start at 0, the first side
-/// gets zxid 1, the second gets 1, 2 and 3, and the first then gets 2.
+/// If there are two ensembles, the zxid decreases when the turn passes to the ensemble that is
+/// behind. They may start with equal zxids, so each session commits several times in a row to get
+/// ahead. For example, if both start at 0, `first` gets zxid 1, `second` gets 1, 2 and 3, and
+/// `first` then gets 2: a decrease.
 ///
-/// Writes of other clients can hide this by chance. The result is then wrongly true, which is safe:
-/// the command refuses to run.
+/// Writes of other clients can hide the decrease by chance. The result is then wrongly true, which
+/// is safe: the command refuses to run.
 fn is_same_ensemble(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, Failure> {
     let mut last = Zxid(0);
     for tree in [first, second, second, second, first, first, first, second] {

@@ -1,8 +1,8 @@
 //! Finds the new nodes that Kafka's default ACL, which lets all clients read, would expose.
 //!
-//! With `zookeeper.set.acl`, new nodes get that ACL. A node is *private* if Kafka stores secrets at
-//! its path, or if its nearest existing ancestor is not world-readable. It gets a creator-only ACL
-//! instead.
+//! If Kafka's setting `zookeeper.set.acl` is on, new nodes get that ACL. A node is *private* if
+//! Kafka stores secrets at its path, or if its nearest existing ancestor is not world-readable. A
+//! private node gets a creator-only ACL instead.
 //!
 //! All paths here are *server paths*: they include the chroot.
 

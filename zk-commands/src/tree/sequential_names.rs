@@ -24,7 +24,8 @@ const UUID_END_DIGITS: usize = 12;
 /// What the last ten digits of a name probably are.
 ///
 /// An import has a limited number of steps. It first advances counters past the `Sequential` names.
-/// It spends any remaining steps on the guesses, cheap ones first, and none on the last two kinds.
+/// It spends any remaining steps on the guesses, cheap ones first, and none on `TimestampOrHash` or
+/// `Unrelated`.
 pub(super) enum NameKind {
     /// A sequence number, as in `job-0000000042`.
     Sequential,
@@ -43,8 +44,8 @@ impl NameKind {
     /// Classifies a name whose last ten digits are `number`, if the parent's counter is unknown.
     pub(super) fn from_name(name: &str, number: u32) -> Self {
         let is_low = number < FEW_STEPS;
-        // With a low number, a name like a ClickHouse block stays a guess: being wrong costs
-        // little.
+        // A name that looks like a ClickHouse block but has a low number becomes a `CheapGuess`
+        // below, because a wrong guess wastes only a few steps.
         if number >= FIRST_UNIX_TIME || (is_clickhouse_block(name) && !is_low) {
             Self::TimestampOrHash
         } else if trailing_digits(name) == SEQUENCE_DIGITS && !ends_like_uuid(name) {
@@ -61,8 +62,8 @@ impl NameKind {
         if number < counter {
             Self::Sequential
         } else if number < counter + CREATES_DURING_EXPORT {
-            // The child may have been created after the export read the parent's counter. A new
-            // parent counts up from zero, so reaching the number may take many steps.
+            // The child may have been created after the export read the parent's counter. The guess
+            // may be costly, because a newly imported parent's counter starts at zero.
             Self::CostlyGuess
         } else {
             Self::Unrelated

@@ -39,8 +39,8 @@ pub(crate) struct Position {
     pub(crate) is_last: bool,
 }
 
-/// Starts a walk at `path`. `session` only supplies the request timeout, so `client` may be
-/// connected to another ensemble.
+/// Starts a walk at `path`. It reads through `client`, for example the session's client without its
+/// chroot. `session` only supplies the request timeout.
 pub(crate) fn walk_tree(client: &Client, session: &Session, path: &str) -> Result<TreeWalk, Failure> {
     Ok(TreeWalk::new(client, path).about(path)?.request_timeout(session.request_timeout))
 }

@@ -9,7 +9,7 @@ use zk_proto::client::{Error, ResponseFuture};
 
 use crate::runtime::Wait;
 
-/// The maximum window. It bounds how many changes are in doubt when a command ends early.
+/// The maximum window. It bounds how many writes have an unknown outcome if a command ends early.
 const MAX_REQUESTS: usize = 256;
 /// The maximum size of all unanswered requests, which keeps the send queue from filling.
 const MAX_BYTES: usize = 4 << 20;
@@ -44,7 +44,7 @@ impl<L, T> Window<L, T> {
     /// Waits for the oldest request if there are too many in flight.
     pub(crate) fn wait_if_full(&mut self) -> Option<(L, Result<T, Error>)> {
         let newest = self.pending.back()?;
-        // A `Window` has no client, so it gets the session's limit through a request.
+        // `ResponseFuture::window` returns how many requests its session may have in flight.
         let session_limit = newest.request.window();
         let is_full = self.pending.len() >= session_limit.min(MAX_REQUESTS) || self.bytes > MAX_BYTES;
         if is_full { self.next() } else { None }

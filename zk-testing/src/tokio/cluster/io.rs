@@ -43,7 +43,7 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     let driver_loop = pin!(client::drive(driver, io));
     let mut haltable_loop = pin!(peer.lifecycle.run_while_alive(driver_loop, DRIVER_RESUME_DELAY));
     let outcome = poll_fn(|cx| {
-        // The driver may have slept through heartbeats. It must not find them overdue.
+        // Record any skipped heartbeats as exchanged first, or the driver would find them overdue.
         shared.lock().resume_heartbeats(peer.number);
         haltable_loop.as_mut().poll(cx)
     });
@@ -152,7 +152,8 @@ impl Io for ClusterIo {
             Heartbeats::SkippedIndefinitely => return Poll::Pending,
         };
         ready!(self.shared.clock.poll_until(timer.as_mut(), cx, deadline));
-        // The timer is due, so the driver continues in this poll. Stop any skipping begun above.
+        // The timer is due, so the driver does not sleep after all. End any skipping that
+        // `try_skip_heartbeats` has started.
         self.shared.lock().resume_heartbeats(self.peer.number);
         Poll::Ready(())
     }

@@ -83,8 +83,8 @@ pub(super) struct Link {
     pub(super) is_closed_by_client: bool,
     /// Whether a close by the server is hidden from the client, as in a network partition.
     pub(super) is_silent: bool,
-    /// How many requests in a row have repeated a recent one and changed nothing. The connection's
-    /// `Tap` counts them, so this stays 0 outside `explore`.
+    /// How many requests in a row have repeated a recent one and changed nothing. They are counted
+    /// only under `explore`, by the `Tap` that records the connection's frames.
     pub(super) repeated_requests: u32,
     /// When the server's latest bytes arrive at the client. It may be in the future.
     pub(super) last_received: Instant,
@@ -109,7 +109,8 @@ impl Link {
         if previous_write.is_none() && self.input.first() == Some(&TLS_HANDSHAKE) {
             return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
         }
-        // The polling delay is longer than `BUSY_GAP`, and must not reset the count either.
+        // A polling client waits longer than `BUSY_GAP` for each reply. Allow for that delay, or it
+        // would reset the count.
         let is_in_a_row = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
         self.writes_in_a_row = if is_in_a_row { self.writes_in_a_row.saturating_add(1) } else { 0 };
         Ok(self.input.len() - before)
@@ -133,8 +134,9 @@ impl Link {
 
     /// Holds back the server's output until the client has received nothing for `silence`.
     ///
-    /// The client's read timeout also counts from the last received bytes. If `silence` counted
-    /// from now, the time since those bytes could exceed the timeout, and cause a disconnect.
+    /// `silence` is measured from the last received bytes, like the client's read timeout. If it
+    /// were measured from now, it would add to the time that the client has already waited, and the
+    /// sum could cause a disconnect.
     pub(super) fn slow_down(&mut self, silence: Duration) {
         self.slow_until = self.last_received + silence;
     }

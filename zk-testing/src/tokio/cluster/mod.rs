@@ -37,16 +37,16 @@ use crate::{
 /// read shows all earlier writes of all clients, unless `explore` injects a fault.
 ///
 /// Requests normally take no virtual time. So that a loop of requests cannot stop the clock, each
-/// reply takes a millisecond once a client has sent 100 in a row. Under `explore`, a client may
-/// poll throughout a long fault. To keep such runs short, each reply takes 50 ms if those 100 only
-/// repeated the same few requests.
+/// reply takes a millisecond once a client has sent 100 in a row. Under `explore`, the delay rises
+/// to 50 ms if those 100 only repeated the same few requests. That keeps runs short when a client
+/// polls throughout a long fault.
 ///
 /// The real time that a test takes depends on its requests, not on the virtual time that passes,
 /// because idle clients send nothing:
 ///
-/// * Their heartbeats are only counted.
-/// * Recipes normally poll for watch events that the server withheld because of an ACL. Here that
-///   polling starts only once an ACL denies a read.
+/// * Their heartbeats are counted, but not sent.
+/// * Recipes normally poll their nodes, in case an ACL makes the server withhold a watch event.
+///   Here that polling starts only once an ACL denies a read.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
@@ -158,7 +158,8 @@ impl Cluster {
         let _clock = self.runtime.enter();
         let mut state = self.shared.lock();
         let now = state.now();
-        // Idle clients must really send their heartbeats again: `action` may silence the server.
+        // Stop skipping the heartbeats of idle clients. Skipping assumes that the server would
+        // answer them, which `action` may change.
         state.resume_all_heartbeats(now);
         state.handle_server_timeouts(now);
         let outcome = action(&mut state);

@@ -25,21 +25,24 @@ tokio::task_local! {
 }
 
 impl Cluster {
-    /// Spawns a part of the test as a program of its own. [`explore`](crate::tokio::explore()) also
-    /// [crashes](crate::tokio::Fault::Crashed) it and calls `program` again, and
-    /// [pauses](crate::tokio::Fault::Paused) it as a whole. Reports show its name.
+    /// Runs `program` as a simulated process. Its `name` appears in reports.
+    ///
+    /// Besides its other faults, [`explore`](crate::tokio::explore()) can
+    /// [pause](crate::tokio::Fault::Paused) the whole process, or
+    /// [crash](crate::tokio::Fault::Crashed) it. After a crash, `program` is called again.
     ///
     /// `program` gets a handle of this cluster. All clients and [tasks](Self::spawn) that `program`
     /// starts belong to the process, whichever handle it uses. Tasks of `tokio::spawn` do not: they
     /// keep running in a pause and after a crash, until they await a client of the process.
     ///
-    /// `explore` injects faults at the requests of clients. So it fails if no process with this
-    /// `name` starts a client.
+    /// `explore` fails if no process with this `name` starts a client, because it can inject faults
+    /// only at a client's requests.
     ///
-    /// A crash drops the process's futures, but its clients send nothing more, so its sessions stay
-    /// until their timeouts. The same happens when `program` returns or its task is aborted: await
-    /// [`Client::close`](zk_proto::client::Client::close) to end a session at once. What `program`
-    /// has captured outlives a crash, as a disk does.
+    /// A crash drops the process's futures. Its clients send nothing more, not even a close
+    /// request, so their sessions remain until they expire. The same happens when `program` returns
+    /// or its task is aborted: await [`Client::close`](zk_proto::client::Client::close) to end a
+    /// session at once. Values that the `program` closure has captured survive a crash, so they can
+    /// stand in for state on disk.
     pub fn process<F>(&self, name: &str, mut program: impl FnMut(Self) -> F + Send + 'static) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,

@@ -52,8 +52,8 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     for job in 0..200 {
         let path = format!("/jobs/{job}");
         let state = format!("/jobs/{job}/state");
-        // Each write also outdates a node of the initial tree. Its future is kept but not awaited,
-        // because that would slow the loop to one job per round trip.
+        // Each write also changes `/jobs/old`, so the cache must keep rereading a node of the
+        // initial tree. Awaiting the write would slow the loop to one job per round trip.
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
         // This timeout is also the pause between two jobs.
         if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
@@ -68,7 +68,8 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
 async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     operator.create("/node", b"secret").await.unwrap();
-    // The walk reads the data, but has to retry the ACL. Meanwhile, the node is replaced.
+    // The walk reads the data, but the server throttles its `getACL`, which the walk must retry.
+    // Meanwhile, the node is replaced.
     cluster.throttle_request(OpCode::GetAcl);
     let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
     let replace = async {

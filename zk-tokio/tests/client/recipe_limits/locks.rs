@@ -26,16 +26,16 @@ use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
 /// A reply proves only that the session was alive when its request was sent. A client that counted
 /// from the arrival of the reply could keep a lock after its session has expired.
 #[tokio::test(start_paused = true)]
-async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
+async fn lock_and_leadership_are_presumed_lost_if_only_old_requests_are_answered() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
     candidate.gained().await.unwrap();
 
     let mut replies = Vec::new();
-    // Replies keep arriving, so the connection stays up. But they answer ever older requests, so
-    // `valid_until` eventually passes, and the holders must presume that the session has expired.
-    // The delay grows past the session timeout, in steps too small to look like a silent server.
+    // The reply delay grows by 0.2 s per step to 12 s, which exceeds the session timeout. Replies
+    // keep arriving, so the connection stays up. But they answer ever older requests, so the clock
+    // eventually passes `valid_until`, the time up to which the session is known to be alive.
     for step in 1..=60 {
         cluster.delay_replies(SECOND / 5 * step);
         replies.push(client.exists("/").send());
@@ -74,8 +74,9 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
     }
 }
 
-/// A waiter must read the nodes that share its number, to learn their age. Here, some are always
-/// gone by then. If the waiter started over each time, it would starve.
+/// A waiter lists the lock nodes, and then reads those that share its number to learn which are
+/// older. Here, some listed node is always deleted before that read. If the waiter started over
+/// each time, it would starve.
 #[tokio::test(start_paused = true)]
 async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_leaving() {
     let (cluster, client, other) = cluster_and_two_clients().await;
@@ -87,8 +88,8 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut next = pin!(lock.acquire());
     assert!(timeout(MINUTE, &mut next).await.is_err());
-    // Later contenders come and go every 2/7 s: several times within each 1 s round trip of `next`,
-    // and out of step with it.
+    // The rival keeps joining the queue and timing out. Its period of 2/7 s is shorter than the 1 s
+    // round trip of `next`, and does not divide it.
     tokio::spawn(async move { while let Ok(None) = rival.acquire_timeout(SECOND * 2 / 7).await {} });
     sleep(SECOND).await;
 
@@ -128,12 +129,13 @@ async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
     operator.multi().delete(term.path(), None).create(term.path(), b"successor").await.unwrap();
     candidate.lost(&term).await;
 
-    // The path exists, but the client knows that the node of its own term is gone.
+    // `proclaim` writes to the leader's node. The path exists, but the client knows that the node
+    // of its own term is gone.
     assert_eq!(candidate.proclaim(&term, b"deposed").await, Err(Error::Server(ErrorCode::NoNode)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_wait_keeps_no_waker() {
+async fn dropping_the_future_of_lost_releases_its_waker() {
     struct Task;
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
@@ -180,16 +182,17 @@ async fn a_semaphore_acquires_again_if_the_session_expires_in_its_last_step() {
 }
 
 /// A waiter normally keeps the semaphore's internal lock, which blocks all later calls. It must not
-/// do so while it wants more leases than the maximum.
+/// do so while it wants more leases than the maximum, unless the maximum is 0 and no call could
+/// succeed anyway.
 #[tokio::test(start_paused = true)]
-async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
+async fn a_call_for_more_leases_than_the_maximum_does_not_block_other_calls() {
     for initial_max in [0_i32, 2] {
         let (_cluster, client, operator) = cluster_and_two_clients().await;
         operator.create("/max", &initial_max.to_be_bytes()).await.unwrap();
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
-        // With a maximum of 0, `many` keeps the lock, because no other call could succeed either.
-        // It must release the lock when the maximum rises to 2.
+        // `many` waits, because 3 exceeds either maximum. At a maximum of 0, it keeps the internal
+        // lock, and must release that lock when the maximum rises to 2.
         assert!(timeout(SECOND, &mut many).await.is_err());
         // The maximum alternates between 0 and 2, or is rewritten as 2. Each write wakes `many`,
         // which must keep waiting however often that happens.
@@ -205,8 +208,8 @@ async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
     }
 }
 
-/// A client that resumes a session keeps the ticket's timeout if it is shorter than its own.
-/// Holders must not assume that the session now lives three times as long.
+/// `detach` returns a ticket with the session's credentials and timeout. The client that resumes
+/// the session is configured with three times that timeout, but must keep the ticket's shorter one.
 #[tokio::test(start_paused = true)]
 async fn resuming_with_a_longer_timeout_does_not_extend_a_sessions_validity() {
     let (cluster, client, _) = cluster_and_two_clients().await;

@@ -23,8 +23,8 @@ use zk_tokio::{
 
 use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
 
-/// Both workers' claims have the same path, and the first worker's session is still alive. Its late
-/// `ack` must not take the new claim for its own and delete the item.
+/// Both workers' claims have the same path, and the first worker's session is still alive. The
+/// first worker's late `ack` must not mistake the new claim for its own and delete the item.
 #[tokio::test(start_paused = true)]
 async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
@@ -33,8 +33,8 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
     // Cuts the connections, and refuses new ones.
     begin_outage(&cluster);
-    // A guard presumes its loss a quarter of the timeout before the session can expire. The outage
-    // ends right then, so the session survives.
+    // The delivery reports its claim as presumably lost a quarter of the session timeout before the
+    // session can expire. The outage ends right then, so the session survives.
     assert_eq!(old.lost().await, Loss::Presumed);
     cluster.refuse_connections(false);
     client.connected().await.unwrap();
@@ -48,10 +48,11 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     assert_eq!(new.ack().await, Ok(Settled::Done));
 }
 
-/// With `divert_after`, each claim counts the delivery in the item's node, which changes its
-/// version. A delivery's transactions check that version, so they fail after a newer claim.
+/// `divert_after` limits how often an item is delivered. So each take updates a delivery count in
+/// the item's node, which changes the node's version. A delivery's transactions check that version,
+/// and fail once another worker has taken the item.
 #[tokio::test(start_paused = true)]
-async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
+async fn with_divert_after_a_stale_delivery_cannot_write_once_the_item_is_taken_again() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let queue = |client| WorkQueue::new(client, "/queue").unwrap().divert_after(5);
     _ = queue(&operator).put(b"job").await.unwrap();
@@ -174,11 +175,11 @@ async fn an_item_that_is_put_back_stays_protected() {
     assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
 }
 
-/// Once its delete is applied, a take must return the item even if its timeout has passed. `|_| {}`
-/// injects no fault.
+/// Once its delete is applied, a take must return the item even if its timeout has passed.
 #[tokio::test(start_paused = true)]
 async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
-    let takes = exact_takes_with_growing_timeouts(|_| {}).await;
+    let no_fault = |_: &Cluster| {};
+    let takes = exact_takes_with_growing_timeouts(no_fault).await;
 
     assert!(!takes.is_empty() && takes.iter().all(|taken| matches!(taken, Taken::Item(_))), "{takes:?}");
 }
@@ -203,7 +204,7 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
     let mut takes = Vec::new();
     for round_trips in 1..6 {
         let (cluster, client, _) = cluster_and_two_clients().await;
-        // With both parents in place, no request is spent on creating them.
+        // With the parents of items and receipts in place, no request is spent on creating them.
         client.multi().create("/queue", b"").create("/queue-receipts", b"").await.unwrap();
         let queue = Queue::new(&client, "/queue").unwrap().exact();
         _ = queue.put(b"payment").await.unwrap();
@@ -218,7 +219,7 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
     takes
 }
 
-/// An exact take may wait beyond its limit for the outcome of its delete, but only while its
+/// An exact take may wait beyond its timeout for the outcome of its delete, but only while its
 /// session may be alive. Here, the client treats the session as expired after 1 s without a
 /// connection. So the take must return after its 5 s, instead of waiting for a new session.
 #[tokio::test(start_paused = true)]

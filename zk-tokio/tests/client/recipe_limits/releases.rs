@@ -31,7 +31,9 @@ async fn an_unreadable_value_reports_no_auth() {
 
     // Now the pointer is readable, but the release that it names is not.
     let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
-    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
+    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else {
+        panic!("not published")
+    };
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
     let subscriber = releases(&client).follow().unwrap();
     assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
@@ -102,9 +104,9 @@ async fn a_damaged_release_cannot_be_made_current() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_lost_its_session_is_published_in_the_next() {
+async fn publish_retries_in_a_new_session_after_an_expiry() {
     let (cluster, client, _) = cluster_and_two_clients().await;
-    // The pointer of the releases at `/`. It names no release yet.
+    // This recipe's root is `/`, so its pointer is `/current`. The pointer names no release yet.
     client.create("/current", b"").await.unwrap();
     let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
 

@@ -16,7 +16,7 @@ use super::{MINUTE, SECOND, cluster_and_two_clients};
 #[tokio::test(start_paused = true)]
 async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
-    // A long user name makes each expanded ACL larger, so fewer creates reach the limit.
+    // The server logs the user's id with each create, so a long name reaches the limit sooner.
     client.add_auth(AuthInfo::digest("a-user-with-a-name-of-some-length", "secret")).await.unwrap();
     let acl = Acl::creator_all();
     let create =

@@ -54,7 +54,7 @@ pub(crate) struct TestContext {
 
 impl TestContext {
     pub(crate) fn new() -> Self {
-        Self { chroot: shared().chroot("peers").expect("the server makes a node"), peers: RefCell::default() }
+        Self { chroot: shared().chroot("peers").expect("the chroot can be created"), peers: RefCell::default() }
     }
 
     pub(crate) fn servers(&self) -> String {
@@ -64,7 +64,7 @@ impl TestContext {
     /// Connects our client.
     #[track_caller]
     pub(crate) fn client(&self) -> Client {
-        zk_blocking::connect(&self.servers()).expect("the server is there")
+        zk_blocking::connect(&self.servers()).expect("the server is reachable")
     }
 
     /// Connects our client through a proxy that can cut it off from the server.
@@ -72,8 +72,9 @@ impl TestContext {
     pub(crate) fn proxied_client(&self) -> ProxiedClient {
         let proxy = Proxy::start(shared().address()).expect("a port is free");
         let servers = format!("{}{}", proxy.address(), self.chroot);
-        let builder = zk_blocking::builder(&servers).expect("these are servers").session_timeout(SHORT_SESSION_TIMEOUT);
-        ProxiedClient { client: block_on(builder.connect()).expect("the server is there"), proxy }
+        let builder =
+            zk_blocking::builder(&servers).expect("the connect string is valid").session_timeout(SHORT_SESSION_TIMEOUT);
+        ProxiedClient { client: block_on(builder.connect()).expect("the server is reachable"), proxy }
     }
 
     /// Opens a session of another library.
@@ -112,7 +113,7 @@ impl TestContext {
             of_path.take_while(|line| line.starts_with('\t')).count()
         };
         while watching() != sessions {
-            assert!(Instant::now() < deadline, "not {sessions} sessions watch {path}");
+            assert!(Instant::now() < deadline, "timed out waiting for exactly {sessions} sessions to watch {path}");
         }
     }
 }

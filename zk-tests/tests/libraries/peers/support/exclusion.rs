@@ -13,8 +13,8 @@ use super::{
     polled_future::{PolledFuture, block_on},
 };
 
-/// A lock or lease that a contender holds, with the way to release it. A peer releases only on
-/// [`Guard::release`], not on drop.
+/// A lock or lease that a contender holds, with the way to release it. If the contender is a
+/// Curator or kazoo session, only [`Guard::release`] releases; dropping the guard does not.
 pub(crate) struct Guard(Box<dyn FnOnce()>);
 
 /// A request for a lock or lease.
@@ -31,7 +31,7 @@ pub(crate) type Contender = Box<dyn Fn(&str) -> Acquisition>;
 
 impl Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Release").finish_non_exhaustive()
+        f.debug_struct("Guard").finish_non_exhaustive()
     }
 }
 
@@ -128,7 +128,9 @@ pub(crate) fn assert_exclusion_with_setup<K: Copy + Debug>(
             let mut acquisition = challenge(&path);
             let is_waiting = acquisition.is_waiting();
             if is_waiting != waits_for(*challenger, *holder) {
-                wrong.push(format!("{challenger:?} waits for {holder:?}: {is_waiting}"));
+                wrong.push(format!(
+                    "challenger {challenger:?}, holder {holder:?}: unexpected is_waiting = {is_waiting}"
+                ));
             }
             held.release();
             acquisition.wait_for_guard().release();

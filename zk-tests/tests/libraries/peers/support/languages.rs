@@ -12,7 +12,7 @@ use std::{
 use super::peer::Process;
 use crate::foreign::script::{python, require};
 
-/// Files of Debian's and Ubuntu's packages. Their manifests name most of the class path.
+/// Jars from Debian's and Ubuntu's packages. Their manifests pull in most of the other jars.
 const JARS: [&str; 3] = [
     "/usr/share/java/curator-x-discovery.jar",
     "/usr/share/java/curator-recipes.jar",
@@ -101,7 +101,7 @@ fn compile(sources: &[PathBuf], classes: &Path) {
     match fs::rename(&staging, classes) {
         Ok(()) => {}
         // Another process was faster.
-        Err(_) if classes.exists() => fs::remove_dir_all(&staging).expect("it is ours"),
+        Err(_) if classes.exists() => fs::remove_dir_all(&staging).expect("the staging folder can be removed"),
         Err(error) => panic!("{} cannot be made: {error}", classes.display()),
     }
 }

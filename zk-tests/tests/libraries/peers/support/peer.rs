@@ -56,7 +56,8 @@ impl Process {
                     None => eprintln!("not an answer: {line}"),
                 }
             }
-            // Requests to a process that has ended fail, and quote its last errors.
+            // The process has ended. Dropping the senders fails the pending requests. Read all of
+            // stderr first, because those failures quote it.
             _ = stderr_reader.join();
             waiting.lock().unwrap().clear();
         });

@@ -61,8 +61,8 @@ impl<T: Debug> PolledFuture<T> {
     #[track_caller]
     pub(crate) fn assert_waiting(&mut self) {
         if !self.is_waiting() {
-            let State::Done(output) = &self.state else { unreachable!("it does not wait") };
-            panic!("our client does not wait: {output:?}");
+            let State::Done(output) = &self.state else { unreachable!("a future that is not waiting is done") };
+            panic!("expected our client to wait, but it returned {output:?}");
         }
     }
 
