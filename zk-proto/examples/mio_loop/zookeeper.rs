@@ -1,5 +1,5 @@
-//! The client's part of the loop: a driver, and the [`Pump`] that moves bytes between it and its
-//! sockets. It is independent of the rest of the loop.
+//! Drives a ZooKeeper client from a mio loop. A [`Pump`] moves bytes between the client's driver
+//! and its sockets. This file does not depend on the service, so you can copy it.
 
 use std::{task::Waker, time::Instant as SystemInstant};
 

@@ -1,6 +1,7 @@
 //! The command-line flags of the `simulate` example.
 //!
-//! The help text calls the simulated run of one seed a "world".
+//! The help text calls the simulated run of one seed a "world". "Trouble" is the part of a run in
+//! which faults are injected.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;

@@ -7,7 +7,8 @@
 //!
 //! If a run violates an invariant, the program shrinks it: it runs it again with fewer faults and
 //! clients while the same violation remains. Then it prints the command that repeats the smallest
-//! run, and the trace. The exit code is 1 then, and 2 for wrong flags.
+//! run, and the trace. The exit code is 1 for a violation or a failed coverage check, and 2 for
+//! invalid flags.
 
 mod args;
 

@@ -1,5 +1,6 @@
 //! Benchmarks this project's client on tokio's current-thread runtime (flavour `ct`) or with two
-//! workers (`mt`). Any other flavour is a variant of one workload, on the current thread.
+//! workers (`mt`). Other flavours, such as `wide-window`, select a variant of a workload, and use
+//! the current-thread runtime.
 
 use std::{env, future::Future, time::Duration};
 

@@ -44,7 +44,7 @@ pub(crate) struct Elect {
     #[arg(long, value_name = "WHEN", default_value = "presumed-lost")]
     on_suspend: Suspend,
 
-    /// Use the node names of this library: candidates only see others with the same names
+    /// The library whose node naming to use. Candidates only see others that use the same naming
     #[arg(long, value_name = "LAYOUT", default_value = "curator-latch")]
     layout: Layout,
 
@@ -70,7 +70,7 @@ enum Suspend {
     Now,
     /// When the session may have expired
     PresumedLost,
-    /// When the server reports it: meanwhile, there may be two leaders
+    /// When the server reports the expiry: meanwhile, there may be two leaders
     Expired,
 }
 
@@ -96,7 +96,8 @@ impl Elect {
             loop {
                 let outcome = self.run_one_term(options, &session.client, &candidacy)?;
                 if !self.should_campaign_again(&outcome) {
-                    // A `Failure` passes on any exit code of the command, including 0.
+                    // Even success is an `Err`: `Failure::Silent` makes `zk` exit with the
+                    // command's exit code, and prints nothing.
                     return Err(outcome.into_exit(&self.path));
                 }
             }
@@ -146,8 +147,9 @@ impl Elect {
 
 /// Prints that the term has begun, waits until it has ended, and returns the reason.
 async fn announce_term_and_wait_for_end(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -> String {
-    // This future is first polled after the command has started. Printing earlier could block on
-    // standard error, and the term could end before the command starts.
+    // Announce the term here, because `run_until_lost` first polls this future after it has started
+    // the command. Writing to standard error can block, so an earlier announcement could delay the
+    // start until the term is already over.
     note(format_args!("zk: {path}: elected"));
     let loss = candidacy.lost(term).await;
     if matches!(loss, LeadershipLoss::Suspended | LeadershipLoss::Presumed | LeadershipLoss::SessionOver) {

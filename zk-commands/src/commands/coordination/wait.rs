@@ -46,8 +46,7 @@ impl Wait {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let waiting = self.wait_for_state(&session.client);
-            // `interrupt::wait` blocks on the future. Its `?` returns on Ctrl-C. Inside is the
-            // result of `timeout`, if there is a limit, and inside that the result of `waiting`.
+            // `interrupt::wait` blocks on a future, and fails if the user presses Ctrl-C.
             let outcome = match options.timeout {
                 None => interrupt::wait(waiting)?,
                 Some(limit) => match interrupt::wait(session.client.timeout(limit, waiting))? {
@@ -77,7 +76,7 @@ impl Wait {
         loop {
             let mut watcher = match self.read(client).await {
                 Ok(ReadOutcome::Matches(stat)) => return Ok(stat),
-                Ok(ReadOutcome::Changed) => continue,
+                Ok(ReadOutcome::JustCreated) => continue,
                 Ok(ReadOutcome::Watched(watcher)) => watcher,
                 // The client reconnects or starts a new session by itself, so retry the read.
                 Err(Error::Lost | Error::Ended { end: End::Expired, .. }) => continue,
@@ -108,7 +107,7 @@ impl Wait {
         Ok(match stat {
             None => ReadOutcome::Watched(watcher),
             // The node was just created, and may already have the data.
-            Some(_) if self.data.is_some() => ReadOutcome::Changed,
+            Some(_) if self.data.is_some() => ReadOutcome::JustCreated,
             Some(stat) => ReadOutcome::Matches(Some(stat)),
         })
     }
@@ -118,8 +117,8 @@ impl Wait {
 enum ReadOutcome {
     /// The node is in the expected state.
     Matches(Option<Stat>),
-    /// The node has to be read again.
-    Changed,
+    /// The node was created between `get_data` and `exists`, so its data has yet to be read.
+    JustCreated,
     /// The node is not in the expected state. The watch reports its next change.
     Watched(Watcher),
 }

@@ -35,8 +35,9 @@ pub(crate) const CONFIG_VARIABLE: &str = "ZK_CHAOS_ORDERS";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProcessConfig {
-    /// The address to which it sends its records.
+    /// The address of the main process, which receives the records and sends the commands.
     pub(crate) address: SocketAddr,
+    /// The index of this process, from 0.
     pub(crate) process: u32,
     /// How often this process was started again.
     pub(crate) incarnation: u32,
@@ -45,8 +46,8 @@ pub(crate) struct ProcessConfig {
     pub(crate) session_timeout: Duration,
     pub(crate) seed: u64,
     pub(crate) clients: u32,
-    /// How many reads and writes a second the process sends to registers: nodes that clients
-    /// overwrite.
+    /// The process's operations per second on *registers*, the nodes that clients keep reading and
+    /// overwriting.
     pub(crate) rate: u32,
     /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
     pub(crate) mistake: Option<String>,

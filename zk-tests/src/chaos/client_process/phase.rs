@@ -7,14 +7,14 @@ use std::sync::{Condvar, Mutex, PoisonError};
 pub(super) enum Phase {
     #[default]
     Run,
-    /// Finish the operations that have begun, and begin none.
+    /// Finish the operations that have begun, but start no new ones.
     Finish,
     /// Report the contents of caches, because nothing changes any more.
     Compare,
     Exit,
 }
 
-/// The current phase, and the tasks that wait for the next one.
+/// The current phase, with a way to block until a later one begins.
 #[derive(Default)]
 pub(super) struct SharedPhase {
     current: Mutex<Phase>,

@@ -25,7 +25,7 @@ use crate::chaos::history::{
 /// The timeout of plain requests.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Exceeds every measured clock offset.
+/// The initial `clock_offset`. It is the maximum, so that `fetch_min` replaces it.
 const UNMEASURED: u64 = u64::MAX;
 
 /// A client that records its operations.
@@ -39,8 +39,8 @@ pub(super) struct RecordedClient {
     pub(super) mean_pause: Duration,
     recorder: Arc<Recorder>,
     phase: Arc<SharedPhase>,
-    /// An upper bound on how far the driver's clock is behind the history's, in nanoseconds: the
-    /// smallest difference measured so far, or `UNMEASURED` before the first measurement.
+    /// The nanoseconds to add to a time of the driver's clock to get a time of the history's clock
+    /// (`now()`). The estimate may be too high, but never too low. Starts as `UNMEASURED`.
     clock_offset: AtomicU64,
 }
 
@@ -149,7 +149,8 @@ impl RecordedClient {
         result
     }
 
-    /// Creates a node, whose path may contain the operation's id. Returns the path.
+    /// Creates a node at `path(id)`, where `id` is the new operation's id. Returns the created
+    /// path.
     pub(super) async fn create(
         &self,
         session: SessionId,
@@ -228,6 +229,7 @@ impl RecordedClient {
         };
         let to_outcome = |revision: &Option<NodeRevision>| match revision {
             Some(revision) => Outcome::nodes([*revision]),
+            // The history records a cancelled read as `Refused` too.
             None => Outcome::Refused("given up".to_owned()),
         };
         _ = self.run_recorded(id, Some(session), call, work, to_outcome).await;

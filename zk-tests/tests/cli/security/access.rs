@@ -40,7 +40,7 @@ fn secrets_are_never_shown() {
         let printed = [output.stdout, output.stderr].concat();
         assert!(!String::from_utf8(printed).unwrap().contains("hunter2"), "{arguments:?}");
     }
-    // Some build systems set this variable to the key itself instead of the name of its file.
+    // Some build systems set `ZK_TLS_KEY` to the key itself instead of the name of its file.
     for arguments in [&["--help"][..], &["ls"], &["--tls-name", "x", "ls"]] {
         let key = "-----BEGIN PRIVATE KEY-----\\nhunter2hunter2\\n-----END PRIVATE KEY-----";
         let output = zk.command(arguments).env("ZK_TLS_KEY", key).env("ZK_TLS_CERT", key).output().unwrap();
@@ -54,7 +54,7 @@ fn secrets_are_never_shown() {
 }
 
 #[test]
-fn rejected_credentials_exit_with_5() {
+fn rejected_credentials_exit_with_no_auth() {
     let (_server, zk) = in_memory();
 
     zk.run("--auth nonsense:x get /").fails(exit::NO_AUTH, &["authentication failed"]);
@@ -117,7 +117,7 @@ fn a_misplaced_or_incomplete_acl_entry_is_reported() {
     without_path.fails(exit::USAGE, &["the path is missing"]);
     // The id between the two colons is missing.
     zk.run("create /a --acl sasl::cdrwa").fails(exit::USAGE, &["is empty"]);
-    // `--acl` needs commas between entries. After a blank, the second entry becomes the node's
+    // `--acl` needs commas between entries. After a space, the second entry becomes the node's
     // data, and `zk` warns of that.
     assert!(zk.run("create /a --acl world:anyone:r ip:10.0.0.1:w").stderr.contains("looks like an entry"));
 }

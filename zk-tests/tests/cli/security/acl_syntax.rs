@@ -31,8 +31,8 @@ fn an_id_keeps_its_commas_in_a_command_of_zkcli() {
     let (_server, zk) = in_memory();
     let entry = format!("digest:{}:r", zk_blocking::acl::digest_id("CN=a, O=b", "pw"));
 
-    // The first comma is part of the user name, and the second separates the entries. The trailing
-    // one is ignored, because `setAcl` imitates zkCli.
+    // The ACL is `digest:CN=a, O=b:HASH:r,world:anyone:ra,`. The first comma is part of the user
+    // name, and the second separates the entries. `setAcl` ignores the last, as zkCli does.
     zk.run_with_stdin("shell", format!("create /a\nsetAcl /a '{entry},world:anyone:ra,'")).ok();
 
     assert_eq!(zk.ok("acl get /a"), format!("{entry}\nworld:anyone:ra\n"));
@@ -102,8 +102,8 @@ fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
     // `find` looks for both spellings.
     assert_eq!(zk.run_words(&["find", "/", "--acl", typed]).ok(), "/a\n/b\n");
-    // Java spells `GIVENNAME` as the hex digits of its encoding, which only the certificate shows.
-    // So `zk` cannot correct this subject, and says so.
+    // Java writes a rare attribute such as `GIVENNAME` as the hex digits of its DER encoding. `zk`
+    // cannot know that encoding without the certificate, so it warns instead of correcting.
     let with_rare_attribute = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
     assert!(with_rare_attribute.stderr.contains("matches no client"), "{with_rare_attribute}");
 }

@@ -33,7 +33,7 @@ fn with_certificates() -> (TestServer, Zk) {
 }
 
 #[test]
-fn the_id_of_a_certificate_is_that_of_java_and_is_stored_unchanged() {
+fn a_certificate_id_matches_javas_spelling_and_is_stored_unchanged() {
     if skip::without_program("openssl") {
         return;
     }
@@ -75,8 +75,8 @@ fn a_subject_in_the_order_of_openssl_causes_a_warning() {
         ("o=Lab, cn=app", true),
         ("CN=app, O=Lab, C=US", false),
         ("CN=app,CN=Users,DC=lab", false),
-        // With spaces around `=`, `zk` recognizes OpenSSL's format and reverses the parts itself.
-        // The result is then right, wherever `CN` ends up.
+        // Spaces around `=` identify OpenSSL's output. `zk` then reverses the parts itself, so
+        // neither of these needs a warning.
         ("O = Lab, CN = app", false),
         ("CN = app, O = Lab", false),
         // Inside quotes, `CN=x` is just part of the organization's name.

@@ -24,7 +24,7 @@ fn tls_uses_the_given_files() {
     assert_eq!(
         zk.run(&format!("{secure} lock /l -- printenv ZK_TLS")).stdout_text(),
         "true\n",
-        "a command stays on TLS"
+        "the child command must get ZK_TLS"
     );
 
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
@@ -80,15 +80,15 @@ fn digest_prints_the_id_for_a_password() {
 
     assert_eq!(zk.ok("digest bob:hunter2"), id);
     assert_eq!(zk.run_with_stdin("digest -", "bob:hunter2\n").ok(), id);
-    // A digest ACL needs such an id, whose hash is in Base64. 64 hex digits are also valid Base64,
-    // with the length of a SHA-384 hash. `zk` still refuses them, because they could be a password.
+    // A digest ACL needs a Base64 hash, so `zk` refuses what looks like a plain password. That
+    // includes 64 hex digits, although they would also parse as the Base64 of a SHA-384 hash.
     zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(exit::USAGE, &["not a password"]);
     zk.run("digest bob").fails(exit::USAGE, &["expected USER:PASSWORD"]);
     zk.run("digest bob:").fails(exit::USAGE, &["expected USER:PASSWORD"]);
 }
 
 #[test]
-fn large_nodes_take_a_larger_limit() {
+fn a_large_node_needs_a_larger_max_size() {
     let server = TestServer::builder().jute_max_buffer(8 << 20).start().unwrap();
     let zk = Zk::on(server.connect_string());
     let large = vec![b'x'; 5 << 20];

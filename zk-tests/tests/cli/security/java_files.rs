@@ -14,7 +14,7 @@ pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> O
     Outcome::of(zk.command(&words).envs(variables.iter().copied()).output().unwrap())
 }
 
-/// Converts a file by `openssl`, with the password `hunter2`.
+/// Encrypts `pem` with an `openssl` command and the password `hunter2`. Returns the file's path.
 fn write_encrypted_file(name: &str, pem: &str, command: &str) -> String {
     let input = temp_file(&format!("{name}.plain"), pem.as_bytes());
     let mut openssl = Command::new("openssl");
@@ -24,7 +24,7 @@ fn write_encrypted_file(name: &str, pem: &str, command: &str) -> String {
 }
 
 #[test]
-fn options_replace_variables_and_these_replace_properties() {
+fn options_override_variables_which_override_properties() {
     let server = TestServer::builder().sasl_user("bob", "hunter2").sasl_user("ann", "hunter3").start().unwrap();
     let jaas =
         temp_file("bob.jaas", format!("Other {{ {DIGEST_LOGIN_MODULE} username=bob password=hunter2; }};").as_bytes());
@@ -127,7 +127,7 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     let by_cache = jaas("cache.jaas", format!("useTicketCache=true ticketCache={cache:?}"));
     let zk = Zk::on(format!("localhost:{}", server.port()));
     let krb5_conf = kdc.configuration().display().to_string();
-    let as_user = |jaas: &str, properties: &str, cache: &str, command: &str| {
+    let run_with_kerberos = |jaas: &str, properties: &str, cache: &str, command: &str| {
         let config = temp_file("kerberos.properties", properties.as_bytes());
         run_with_env(
             &zk,
@@ -135,17 +135,23 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
             &[("KRB5_CONFIG", &krb5_conf), ("KRB5CCNAME", cache)],
         )
     };
-    let service = "zookeeper.sasl.client.username=zk";
+    let service_name_property = "zookeeper.sasl.client.username=zk";
 
-    for properties in
-        [service, "zookeeper.server.principal=zk/localhost", &format!("{service}\nzookeeper.server.realm=EXAMPLE.COM")]
-    {
+    for properties in [
+        service_name_property,
+        "zookeeper.server.principal=zk/localhost",
+        &format!("{service_name_property}\nzookeeper.server.realm=EXAMPLE.COM"),
+    ] {
         // The JAAS file wins over `KRB5CCNAME`, whether that cache has ann's ticket or is empty.
-        assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
-        assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
+        assert!(run_with_kerberos(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
+        assert!(run_with_kerberos(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
     }
     // The default service name, `zookeeper`, does not match the server's principal.
-    as_user(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami").fails(exit::NO_AUTH, &["zookeeper@localhost"]);
+    run_with_kerberos(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami")
+        .fails(exit::NO_AUTH, &["zookeeper@localhost"]);
     // A child command still sees the user's own ticket cache.
-    assert_eq!(as_user(&by_keytab, service, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(), cache);
+    assert_eq!(
+        run_with_kerberos(&by_keytab, service_name_property, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(),
+        cache
+    );
 }

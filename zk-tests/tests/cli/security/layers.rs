@@ -144,10 +144,11 @@ fn start_tls_server(name: &str) -> TlsServer {
 }
 
 #[test]
-fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
+fn each_tls_setting_overrides_lower_layers() {
     let tls = start_tls_server("layers");
     let (_server, plain) = in_memory();
-    // No option turns TLS off. `--read-only` is a filler, so that this layer is not skipped.
+    // TLS is off by default, and has no option to turn it off. `whoami_for_each_layer_pair` skips
+    // an empty layer, so `options` holds the unrelated `--read-only`.
     let tls_off = Setting {
         options: "--read-only".into(),
         variables: "ZK_TLS=false".into(),
@@ -219,7 +220,7 @@ fn a_tls_option_on_a_shell_line_keeps_the_other_tls_options() {
     let shell =
         tls.zk.run_with_stdin(&format!("{} shell", tls.working_setting.options), "whoami --tls-name 127.0.0.1\n");
     // Every connection has an `ip` identity, so this output shows that the TLS handshake succeeded.
-    assert!(shell.ok().contains("ip: "), "the line keeps the authority of the shell");
+    assert!(shell.ok().contains("ip: "), "the line must inherit the shell's --tls-ca");
 }
 
 #[test]
@@ -262,15 +263,16 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
-    // An unknown variable that is `false` is normally ignored. But "not disabled" asks for TLS.
+    // `zk` ignores an unknown variable that turns security off, such as `ZK_USE_TLS=0`. But
+    // `ZK_TLS_DISABLED=false` asks for TLS, so it is an error.
     run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
     // The option gets the contents of a file instead of its name.
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
     Outcome::of(misplaced).fails(exit::USAGE, &["--auth-file: expected the name of a file"]);
     // The program that wrote a blank file may have failed, so settings may be missing.
     zk.run(&format!("--client-config {} ls", temp_file("blank", b""))).fails(exit::USAGE, &["it has no settings"]);
-    // `--auth` overrides the variables for credentials, so it exempts `ZK_AUTH_FILE` from the
-    // check. It does not exempt a TLS variable.
+    // Both variables are unknown. `ZK_AUTH_FILE` is harmless here, because `--auth` would override
+    // it anyway. `ZK_TLSCA` is about TLS, so it is still an error.
     run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
     // These two ask for authentication, but provide no credentials.
     let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
@@ -281,12 +283,16 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
 }
 
 #[test]
-fn variables_of_kubernetes_and_of_scripts_change_nothing() {
+fn a_trailing_newline_and_kubernetes_service_variables_are_ignored() {
     let (_server, zk) = in_memory();
-    // A script that reads `ZK_AUTH` from a file may leave a newline at its end. Kubernetes sets
-    // `ZK_TLS_PORT` for a service named `zk-tls`. The default ACL admits only the node's creator.
-    let variables =
-        [("ZK_AUTH", "digest:bob:hunter2\n"), ("ZK_DEFAULT_ACL", "auth::cdrwa"), ("ZK_TLS_PORT", "tcp://a")];
+    let variables = [
+        // A script that reads the value from a file may leave a newline at its end.
+        ("ZK_AUTH", "digest:bob:hunter2\n"),
+        // Only the creator may read the node, so the reads below show which password was used.
+        ("ZK_DEFAULT_ACL", "auth::cdrwa"),
+        // Kubernetes sets this for a service named `zk-tls`.
+        ("ZK_TLS_PORT", "tcp://a"),
+    ];
 
     run_with_env(&zk, "create /a secret", &variables).ok();
 

@@ -56,7 +56,7 @@ fn every_file_has_a_size_limit_and_a_timeout() {
 }
 
 #[test]
-fn the_limit_of_credentials_applies_after_unpacking() {
+fn the_size_limit_of_an_auth_file_applies_after_decompression() {
     // Tiny when compressed, but one byte over the limit of 1 MiB when unpacked.
     let path = temp_file("packed-auth", &gzip(&vec![b'#'; (1 << 20) + 1]));
 
@@ -70,7 +70,8 @@ fn credentials_from_a_pipe_serve_every_session_of_a_command() {
     let writer = path.clone();
     thread::spawn(move || fs::write(writer, "digest:bob:hunter2\n"));
 
-    // `-s` makes the line open a second session, but the pipe can be read only once.
+    // `-s` makes `whoami` open a second session. The pipe can be read only once, so `zk` must reuse
+    // the credentials that it read for the first.
     let ids = zk.run_with_stdin(&format!("--auth-file {path} shell"), format!("whoami -s {}\n", zk.servers()));
 
     assert!(ids.ok().contains("digest: bob\n"));

@@ -96,7 +96,7 @@ fn cluster_v3_8() -> Cluster {
 struct Throughput {
     items_per_round_trip: f64,
     requests_per_item: f64,
-    /// Whether each consumer got its items in their order.
+    /// Whether each consumer got its items in the order in which they were put.
     is_ordered: bool,
 }
 
@@ -144,7 +144,7 @@ async fn measure(
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
     // Consumers must keep all their helper nodes below `/q`.
-    assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
+    assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a consumer created a node outside /q");
     let log = log.lock().unwrap().clone();
     let is_ordered = is_ordered_per_consumer(&log);
     let distinct_items: BTreeSet<usize> = log.iter().map(|(_, number)| *number).collect();
@@ -177,7 +177,7 @@ async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_workers_do_more_work_in_order() {
+async fn throughput_grows_with_more_workers_and_each_gets_its_items_in_order() {
     let five = measure(worker_in_order, Load { sessions: 5, tasks_per_session: 1, items: 150 }).await;
     let twenty = measure(worker_in_order, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
@@ -190,9 +190,9 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
     let five = measure(worker_among_64, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
     let twenty = measure(worker_among_64, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
 
-    // An item takes two round trips, or more if another worker claims the chosen one first. At two,
-    // 5 and 20 workers would reach 2.5 and 10 items per round trip. At three, they would reach 1.7
-    // and 6.7.
+    // An item takes two round trips, or more if another worker claims the chosen one first. So 5
+    // workers can reach at most 5 / 2 = 2.5 items per round trip, and 20 workers 10. If every item
+    // took three round trips, they would reach only 1.7 and 6.7.
     assert!(five.items_per_round_trip >= 2.1, "{five:?}");
     assert!(twenty.items_per_round_trip >= 7.5 && twenty.requests_per_item <= 7.0, "{twenty:?}");
 }
@@ -276,9 +276,12 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 
-/// A worker that has lost a claim sends several at a time, say for items 2 and 3. Only one can
-/// succeed, because each also creates the same temporary *marker* node. Normally that is the claim
-/// for item 2. If the server throttles that claim, item 3 must not overtake.
+/// A worker that has lost a race for an item pipelines several claims next time, say for items 2
+/// and 3. Each claim is a transaction that also creates the same temporary *marker* node, so only
+/// one of them can succeed.
+///
+/// Normally that is the first, for item 2. But if the server throttles it, the claim for item 3
+/// could succeed instead. The worker must still deliver item 2 first.
 #[tokio::test(start_paused = true)]
 async fn a_throttled_claim_lets_no_later_item_overtake() {
     let cluster = cluster_v3_8();
@@ -288,14 +291,14 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     // Either worker may be the loser, so test both.
-    for (queue, next) in [(first, 2), (second, 3)] {
+    for (queue, oldest_free_item) in [(first, 2), (second, 3)] {
         // The server refuses the worker's first claim. The worker must still get the oldest free
         // item.
         cluster.throttle_request(OpCode::Multi);
-        assert_eq!(Consumer::Work(queue).consume().await, next);
+        assert_eq!(Consumer::Work(queue).consume().await, oldest_free_item);
     }
 
     // After the background cleanup, only the two claims of `_deliveries` remain.
     sleep_secs(1).await;
-    assert_eq!(child_count(&cluster, "/q/taken"), 2, "neither a marker nor another claim is left");
+    assert_eq!(child_count(&cluster, "/q/taken"), 2, "a marker or an extra claim was left behind");
 }

@@ -3,7 +3,8 @@
 //!
 //! `explore` reruns a test with a fault injected at each request. `assert_fault_finds_bug` checks
 //! that the given fault fails the buggy version with the given message, and that the corrected
-//! version survives all faults.
+//! version survives all faults. A failed `assert_eq!(2, 1, "one job")` has the message `left 2,
+//! right 1: one job`.
 //!
 //! `set_up_nodes` uses and returns a client that gets no faults. Clients from `cluster.connect()`
 //! do get them.
@@ -109,7 +110,8 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
                 account.newest = account.newest.max(token);
                 account.balance
             };
-            // The bug: after a pause, this answer is outdated. Only the token check is safe.
+            // The bug: the process may pause after this check, and lose the lock before it writes.
+            // Only the store can detect that, by comparing tokens.
             let still_holds = matches!(client.exists(guard.path()).await, Ok(Some(_)));
             let mut account = account.lock().unwrap();
             let is_fenced_off = version == Version::Corrected && token < account.newest;

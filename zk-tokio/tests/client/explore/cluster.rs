@@ -43,14 +43,15 @@ async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> TestR
     assert_eq!(child_count(&cluster, "/batches"), 1440);
     assert_eq!(metrics.sessions, 1);
     assert_eq!(metrics.links_lost, 0);
-    // 100 bytes for each create leave no room for the day's roughly 25,000 heartbeats.
+    // The bound allows 100 bytes for each create. A client that had really sent the day's roughly
+    // 25,000 heartbeats would exceed it.
     assert!(metrics.bytes_sent < 1440 * 100, "{} bytes", metrics.bytes_sent);
     assert!(cluster.requests()[&OpCode::Ping] > 24_000, "skipped heartbeats are counted");
     Ok(())
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> TestResult {
+async fn skipped_heartbeats_still_advance_the_clients_clock_and_validity() -> TestResult {
     let (_cluster, client) = cluster_and_client().await;
     let before = client.driver_time();
 
@@ -142,7 +143,8 @@ async fn a_fault_can_be_injected_at_a_heartbeat() -> TestResult {
 }
 
 /// A server sends no watch event for a node that the client may not read, so recipes recheck their
-/// nodes periodically. A `Cluster` suppresses those checks until an ACL denies a read.
+/// nodes periodically. A `Cluster` suppresses those checks until some node gets an ACL that
+/// restricts reading.
 #[tokio::test(start_paused = true)]
 async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> TestResult {
     let cluster = Cluster::new();
@@ -157,7 +159,7 @@ async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> TestRe
     writer.set_data("/node", b"2").await?;
     writer.set_acl("/node", &Acl::open()).await?;
 
-    // The write has sent no event, so only a recheck can find it. The limit prevents a hang.
+    // The write has sent no event, so only a recheck can find it. The timeout prevents a hang.
     timeout(Duration::from_secs(20), cache.when(|node| (node.data()? == "2").then_some(()))).await??;
     Ok(())
 }
@@ -279,7 +281,7 @@ fn a_cluster_outside_a_runtime_says_what_it_needs() {
 macro_rules! check_expiry_at_request {
     ($server:ident, $client:ident) => {
         $server.expire_before(OpCode::Create);
-        assert_eq!($client.exists("/early").await?, None, "other operations pass");
+        assert_eq!($client.exists("/early").await?, None, "only a create triggers the expiry");
         let error = $client.create("/early", b"").await.unwrap_err();
         // The error depends on whether the client learns of the disconnect or the expiry first.
         assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");

@@ -140,15 +140,17 @@ fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// Adds with a read and an unconditional write. It never retries, so no real implementation with
-/// plain calls would be faster.
+/// Adds with a read and an unconditional write. It never retries, so it is a lower bound for the
+/// time that a correct addition with plain calls takes.
 ///
-/// Concurrent calls can write the same value, so it returns the node's new version as the position.
+/// Concurrent calls can write the same value, so the value cannot serve as the write's position.
+/// This function returns the node's new version instead.
 async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, NumberError> {
     let (data, _) = client.get_data("/number").await?;
     let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
     let Some(after) = before.checked_add(delta) else {
-        // Reporting an overflow costs a sync, because the value may come from a lagging server.
+        // The value may come from a lagging server, so a correct addition syncs before it reports
+        // an overflow. Do the same here, to keep the times comparable.
         client.sync("/number").await?;
         return Err(NumberError::Overflow);
     };
@@ -164,18 +166,18 @@ fn batched_read_caller(client: Client, mode: Mode) -> Caller {
     boxed_caller((client, writes), |(client, writes), call| async move {
         let path = if call.fails { "/missing" } else { "/number" };
         let changes_version = call.is_write && !call.fails;
-        // The number of earlier writes, which is the version that a read must return.
-        let before = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
+        // Each successful write increments the node's version, so a read must return this number.
+        let earlier_writes = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
         if call.is_write {
             let stat = client.set_data(path, b"1").await.map_err(|error| error.to_string())?;
             return Ok(Success::Written { position: stat.version.into() });
         }
         // A wrong version becomes an error, which fails the comparison with the plain run.
         let (_, stat) = client.get_data(path).await.map_err(|error| error.to_string())?;
-        if stat.version == before {
+        if stat.version == earlier_writes {
             Ok(Success::NoKnownWrite)
         } else {
-            Err(format!("version {} after {before} writes", stat.version))
+            Err(format!("version {} after {earlier_writes} writes", stat.version))
         }
     })
 }
@@ -200,7 +202,8 @@ impl Conditions {
         let jitter = round_trip * rng.choose(&[0, 1, 4]) / 4;
         // Timers of tokio round up to a millisecond.
         let slowest = round_trip + jitter + Duration::from_millis(1);
-        // A tight limit and a loose one. No plain call here takes more than two round trips.
+        // No timeout, or one of 5 or 12 round trips. Plain calls take at most two round trips, so
+        // they never time out.
         let request_timeout = rng.choose(&[None, Some(5), Some(12)]).map(|round_trips| slowest * round_trips);
         // Bursts, or one steady stream.
         let (spacing, round_count, calls_per_round) =
@@ -258,7 +261,7 @@ async fn run_round(caller: &Caller, round: Vec<Call>, spacing: Duration) -> Vec<
     for (call, task) in tasks {
         let result = task.await.unwrap();
         if call.dropped_after.is_none() {
-            results.push(result.expect("the call ends"));
+            results.push(result.expect("the call should complete within an hour"));
         }
     }
     results

@@ -89,7 +89,7 @@ struct Expected {
 #[track_caller]
 fn assert_throughputs(measured: &[Throughput], Expected { operations, max_requests_per_operation }: Expected) {
     assert_eq!(measured.iter().map(|run| run.operations).collect::<Vec<_>>(), operations, "{measured:?}");
-    // Keeps a later update of the expected figures from accepting a slowdown under contention.
+    // This checks the expected figures themselves, in case they are edited to match a regression.
     assert!(operations.is_sorted(), "more workers must not get less done");
     assert!(measured.iter().all(|run| run.requests <= run.operations * max_requests_per_operation), "{measured:?}");
 }
@@ -109,8 +109,9 @@ async fn a_lock_handover_takes_two_round_trips() {
     assert_throughputs(&measured.await, Expected { operations: [30, 30, 30, 30], max_requests_per_operation: 6 });
 }
 
-/// A single worker never waits, so it gains nothing. The seventh request watches the node two
-/// places ahead, whose deletion tells a waiter to list the queue.
+/// A single worker never waits, so it gains nothing. A waiter sends one request more than with a
+/// plain lock: it also watches the node two places ahead. When that node is deleted, the waiter
+/// lists the queue.
 #[tokio::test(start_paused = true)]
 async fn a_fast_lock_handover_takes_one_round_trip() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -131,7 +132,7 @@ async fn lock_repeatedly(lock: Lock, counter: OperationCounter) {
 /// An election uses the same queue as a lock. But a candidate leads only after it has read its own
 /// node. Waiters do that in advance, whereas a single worker needs a third round trip for it.
 #[tokio::test(start_paused = true)]
-async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
+async fn a_fast_leader_handover_takes_one_round_trip_and_seven_requests() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
         let candidate = LeaderLatch::new(&client, "/election").unwrap().fast_handover().campaign();
         loop {
@@ -144,13 +145,15 @@ async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
     assert_throughputs(&measured.await, Expected { operations: [20, 60, 60, 60], max_requests_per_operation: 7 });
 }
 
-/// Although there are five leases, workers get them one at a time, under an internal lock. Creating
-/// a lease node and counting the leases takes one round trip, and handing over that lock another. A
-/// single worker needs four, because no other work overlaps its locking and its release of the
-/// lease.
+/// Although there are five leases, workers get them one at a time, under an internal lock. Each
+/// lease takes two round trips: one to hand over that lock, and one to create the lease node and
+/// count the leases.
 ///
-/// The limit allows seven requests for the lock, and four to create, count, watch and delete
-/// leases.
+/// Queueing for the lock and releasing the lease take time too, but overlap with the turns of other
+/// workers. A single worker has no such overlap, and needs four round trips.
+///
+/// Of the 11 requests, seven are for the lock. The other four create, count, watch and delete lease
+/// nodes.
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {

@@ -23,6 +23,10 @@ use crate::explore::{TestResult, child_count, ensure_node, explorer_with_only, s
 /// `explore` makes the run without faults twice, to check that the test is deterministic.
 const FAULT_FREE_RUNS: usize = 2;
 
+/// Eight of the default [`Fault`]s apply to a plain write. Each gets one run, except that
+/// `Isolated` and `Slow` get two: one before the write and one after it.
+const RUNS_PER_WRITE: usize = 10;
+
 /// Sends one create per node in a run without faults. `ensure_node` retries after a fault, and
 /// accepts `NodeExists`, so this test passes in every run.
 async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {
@@ -35,19 +39,17 @@ async fn create_nodes(cluster: Cluster, nodes: usize) -> TestResult {
     Ok(())
 }
 
-/// Each default [`Fault`] that applies to a write gets a run. `Isolated` and `Slow` get two, one
-/// before the write and one after it. That makes ten runs for each write.
 #[test]
 fn each_write_gets_ten_faults_unless_some_are_excluded() {
     let summary = Explorer::new().run(|cluster| create_nodes(cluster, 3));
-    assert_eq!(summary.runs, FAULT_FREE_RUNS + 30);
+    assert_eq!(summary.runs, FAULT_FREE_RUNS + 3 * RUNS_PER_WRITE);
     assert_eq!(summary.skipped, 0);
     // This counts nondeterministic runs, which only `allow_differences` tolerates.
     assert_eq!(summary.differing, 0);
 
     // This removes three runs, because `Slow` is injected both before and after a write.
     let explorer = Explorer::new().without(Fault::Throttled).without(Fault::Slow);
-    assert_eq!(explorer.run(|cluster| create_nodes(cluster, 1)).runs, FAULT_FREE_RUNS + 7);
+    assert_eq!(explorer.run(|cluster| create_nodes(cluster, 1)).runs, FAULT_FREE_RUNS + RUNS_PER_WRITE - 3);
 }
 
 #[test]
@@ -137,8 +139,9 @@ fn a_budget_spreads_its_runs_over_the_whole_test() {
     let first_failures = first_failures.into_inner();
     assert_eq!(first_failures.len(), 30);
     assert_eq!(summary.runs, 30);
-    // 20 writes with 10 faults each. After the two fault-free runs, 28 of them fit into the budget.
-    assert_eq!(summary.skipped, 200 - 28);
+    let runs_with_a_fault = summary.runs - FAULT_FREE_RUNS;
+    assert_eq!(summary.skipped, 20 * RUNS_PER_WRITE - runs_with_a_fault);
+    // Each quarter of the test has five writes, and must get at least one fault.
     let quarters_with_a_failure: BTreeSet<usize> =
         first_failures.into_iter().flatten().map(|index| index / 5).collect();
     assert_eq!(quarters_with_a_failure.len(), 4);
@@ -218,8 +221,8 @@ fn a_second_cluster_is_explored_with_the_first() {
         Ok(ensure_node(&target, "/a").await?)
     });
 
-    // Ten faults for the write on each cluster.
-    assert_eq!(summary.runs, FAULT_FREE_RUNS + 20);
+    // One write on each cluster.
+    assert_eq!(summary.runs, FAULT_FREE_RUNS + 2 * RUNS_PER_WRITE);
 }
 
 #[test]
@@ -257,8 +260,8 @@ async fn exploring_inside_a_runtime_says_what_to_do() {
 }
 
 /// Whether recipes periodically reread their nodes, to find changes whose watch events an ACL has
-/// hidden. Until an ACL denies a read, no event can be hidden, so a `Cluster` suppresses these
-/// checks.
+/// hidden. Until some ACL restricts reading, no event can be hidden, so a `Cluster` suppresses
+/// these checks.
 #[derive(Clone, Copy, PartialEq)]
 enum PeriodicChecks {
     On,
@@ -270,7 +273,7 @@ async fn idle_workers(cluster: Cluster, checks: PeriodicChecks, seconds: u64) ->
     let admin =
         set_up_nodes(&cluster, &[("/app/workers", ""), ("/app/jobs/entries", ""), ("/app/jobs/taken", "")]).await?;
     if checks == PeriodicChecks::On {
-        // The ACL grants only `ADMIN`, so the read is denied. That turns the checks on.
+        // This ACL turns the checks on, because it grants only `ADMIN` and not `READ`.
         admin.create("/secret", b"").acl(&Acl::parse_list("world:anyone:a")?).await?;
         assert!(admin.get_data("/secret").await.is_err());
     }
@@ -297,7 +300,8 @@ fn periodic_checks_are_not_injection_points() {
         summary.runs + summary.skipped
     };
 
-    // A run that exceeds the budget counts as skipped, so any budget gives the same sum.
+    // The budget is the maximum number of runs. Further runs count as `skipped`, so `possible_runs`
+    // does not depend on the budget.
     let small_budget = 3;
     let one_minute_with_checks = possible_runs(usize::MAX, PeriodicChecks::On, 60);
     let ten_minutes_without_checks = possible_runs(small_budget, PeriodicChecks::Off, 600);

@@ -184,7 +184,8 @@ fn a_session_expires_after_its_timeout_and_not_before() {
             let client = cluster.connect().await?;
             let other = cluster.reliable().connect().await?;
             client.create("/mine", b"").ephemeral().await?;
-            // This watch provides request 2 and event 1, and the sleep below the idle period.
+            // Give `client` each point that `runs` names: this `exists` is request 2 (`r2`), its
+            // watch event is `e1`, and the 5 s sleep below contains the idle period `i1`.
             let watching = client.clone();
             tokio::spawn(async move {
                 let (_, mut watcher) = watching.exists("/news").watch().await.ok()?;
@@ -210,8 +211,8 @@ fn a_slow_event_causes_no_disconnect() {
         let writer = cluster.reliable().connect().await?;
         let client = cluster.connect().await?;
         let (_, mut watcher) = client.exists("/news").watch().await?;
-        // Stay idle for many heartbeats. The event then comes some time after the last of them, so
-        // the fault has to allow for the silence that has already passed.
+        // Send the event between two heartbeats, when the connection has already been silent for a
+        // while. The fault must shorten its delay by that time, or the client would disconnect.
         sleep_secs(103).await;
 
         let start = Instant::now();
@@ -271,7 +272,7 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
 }
 
 #[test]
-fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
+fn a_lagging_server_fires_watches_when_it_catches_up() {
     enum CatchUp {
         OnSync,
         OnWrite,
@@ -331,9 +332,10 @@ fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
     });
 }
 
-/// `Cluster::process` groups tasks and clients like an OS process. A pause or crash at client 1
-/// must also stop the second client, which the session count shows, and the spawned task, which its
-/// ticks show. A restart runs the process's closure again.
+/// `Cluster::process` groups tasks and clients like an OS process. The process here has two clients
+/// and a task that ticks. A pause or crash that is injected at client 1 must stop all three. The
+/// test observes the clients through the server's session count, and the task through the times of
+/// its ticks. After a crash, the process restarts by running its closure again.
 #[test]
 fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
     struct Case {

@@ -3,7 +3,7 @@
 //! With a limit of 30, `put` waits while `/q/entries` has 30 items. For limits above 20, the
 //! producer takes the number of children from that node's `Stat`. But this number includes
 //! *foreign* children, such as `/q/entries/a`, which are not items. The producer lists the queue
-//! only to count those.
+//! only to count the foreign children, and subtracts them.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
         // The queue has one free slot, which a foreign child must not use up. In the second round,
-        // the producer starts with an outdated count.
+        // the producer's cached count includes `a`, but not yet `b`.
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
             assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");

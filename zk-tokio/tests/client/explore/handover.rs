@@ -5,8 +5,9 @@
 //! deleted. With `fast_handover`, B prepares while it waits: it lists the queue, and reads and
 //! watches its own node. The event of A's deletion then suffices to give B the lock.
 //!
-//! B must be sure that its own node still exists, but an ACL can hide a deletion event. So B reads
-//! its node again if the earlier read is 20 round trips old, or was on another connection.
+//! B's own node may be deleted meanwhile, and an ACL can hide that event. So B trusts the read of
+//! its node only for 20 round trips, and only on the same connection. Otherwise, B reads the node
+//! again before it takes the lock.
 //!
 //! Here, each reply and event takes one `ROUND_TRIP`. A hand-over thus takes one round trip for the
 //! event, and a second if B must read again.
@@ -67,7 +68,7 @@ async fn held_lock() -> (Cluster, Client, LockGuard) {
     (cluster, client, guard)
 }
 
-/// Takes the permission to read a node from all clients.
+/// Makes a node unreadable for all clients.
 async fn deny_reads(client: &Client, path: &str) {
     client.set_acl(path, &[Acl::new(Perms::ADMIN, "world", "anyone")]).await.unwrap();
 }
@@ -107,7 +108,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
     let began = Instant::now();
     let mut states = waiter.client.states();
     cluster.cut_session(waiter.client.session().unwrap());
-    // The state before the cut, and the one that it causes.
+    // Wait until the client notices the cut. The stream first yields the state before the cut.
     _ = (states.next().await, states.next().await);
     // Returns once the client has reconnected.
     waiter.client.sync("/").resend().await.unwrap();
@@ -121,7 +122,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
+async fn a_candidate_that_has_waited_long_takes_over_in_two_round_trips() {
     let cluster = cluster_with_latency();
     let campaign =
         async || LeaderLatch::new(&cluster.connect().await.unwrap(), "/election").unwrap().fast_handover().campaign();
@@ -160,7 +161,7 @@ async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
         let (guard, _) = behind.acquired().await;
 
         sleep(Duration::from_secs(1)).await;
-        assert!(!evicted.acquiring.is_finished(), "two hold the lock");
+        assert!(!evicted.acquiring.is_finished(), "two clients hold the lock");
         let token = guard.fencing_token();
         drop(guard);
         assert!(evicted.acquired().await.0.fencing_token() > token);
@@ -168,7 +169,7 @@ async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_withdraw_pass_no_lock_on() {
+async fn a_cancelled_waiter_does_not_hand_the_lock_to_the_next_one() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let (cluster, _, guard) = held_lock().await;
         let ahead = [Waiter::join(&cluster).await, Waiter::join(&cluster).await, Waiter::join(&cluster).await];
@@ -179,7 +180,7 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
             // hand-over: `guard` still holds the lock.
             ahead[index].acquiring.abort();
             sleep(ROUND_TRIP * 5).await;
-            assert!(!last.acquiring.is_finished(), "two hold the lock: {order:?}");
+            assert!(!last.acquiring.is_finished(), "two clients hold the lock: {order:?}");
         }
 
         drop(guard);
@@ -211,7 +212,7 @@ async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_its_predecesso
 /// The holder and the waiter share a session. Closing it deletes the holder's node, which looks
 /// like a hand-over, but deletes the waiter's node too.
 #[tokio::test(start_paused = true)]
-async fn a_waiter_gets_no_lock_from_the_end_of_its_own_session() {
+async fn closing_a_session_shared_with_the_holder_fails_the_waiter() {
     let (cluster, client, _guard) = held_lock().await;
     let waiter = Waiter::join_with(&cluster, client.clone()).await;
 

@@ -63,9 +63,11 @@ fn assert_fault_finds_bug<F: Future<Output = TestResult>>(
     explore_with_budget(unlimited_runs, |cluster| test(cluster, Version::Corrected));
 }
 
-/// Explores a test with at most `runs` runs, or a fifth of that unless `ZK_TEST_FULL` is set. The
-/// nightly run, which sets `ZK_TEST_ROTATION`, makes up to 1,000 runs and also injects pairs of
-/// faults.
+/// Explores a test. The maximum number of runs depends on the environment:
+///
+/// * By default, it is `runs / 5`.
+/// * With `ZK_TEST_FULL`, it is `runs`.
+/// * With `ZK_TEST_ROTATION`, which nightly CI sets, it is 1,000, and a run may have two faults.
 fn explore_with_budget<F: Future<Output = TestResult>>(runs: usize, test: impl FnMut(Cluster) -> F) {
     match env::var_os("ZK_TEST_ROTATION") {
         Some(_) => Explorer::new().pairs().budget(1000).run(test),

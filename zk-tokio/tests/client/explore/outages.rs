@@ -3,7 +3,8 @@
 //! `explore` reruns a test in virtual time, with a fault injected at each request. Each test here
 //! has a buggy and a corrected `Version`. `set_up_nodes` returns a client that gets no faults.
 //!
-//! An outage lasts two session timeouts, so the sessions of all other clients expire.
+//! An outage lasts two session timeouts, so every session expires, except that of the client from
+//! `set_up_nodes`.
 
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ fn a_service_that_starts_without_servers_keeps_its_defaults() {
         Ok(())
     });
 
-    // Client 1 is that of `set_up_nodes`. The report names the variable that replays the run.
+    // The service is client 2, because `set_up_nodes` connects first. Setting `ZK_EXPLORE` replays
+    // a run: `c2s1` stands for client 2, session 1.
     assert!(report.contains("before session 1 of client 2") && report.contains("ZK_EXPLORE=c2s1-outage"), "{report}");
 }
 

@@ -95,7 +95,8 @@ fn a_node_of_an_expired_session_prevents_registration() {
     assert_fault_finds_bug(ignores_node_exists, Fault::Leftover, "not registered");
 }
 
-/// A broker that starts again finds its node, which belongs to the session before the crash.
+/// After a crash, a broker finds its node and skips the registration. But the node belongs to the
+/// old session, and is deleted when that session expires.
 async fn trusts_its_old_node(cluster: Cluster, version: Version) -> TestResult {
     let broker = move |client: Client| async move {
         if version == Buggy && retry_on_fault(|| client.exists("/broker")).await?.is_some() {
@@ -112,7 +113,8 @@ fn a_node_from_before_a_crash_prevents_registration() {
     assert_fault_finds_bug(trusts_its_old_node, Fault::Crashed, "not registered");
 }
 
-/// A job manager creates an empty node and then writes the status, which it reads at each start.
+/// A job manager creates an empty node, and writes its status in a second request. If it crashes in
+/// between, it finds an empty status when it restarts.
 async fn creates_and_then_fills(cluster: Cluster, version: Version) -> TestResult {
     let manager = cluster.process("manager", move |process| async move {
         let client = process.connect().await?;
@@ -228,7 +230,8 @@ fn a_timed_out_write_is_assumed_to_be_stored() {
     assert_fault_finds_bug(ignores_a_timeout, Fault::Slow, "not stored");
 }
 
-/// A replica announces a part of a table, and deletes its files if that returns an error.
+/// A replica announces a part of a table, and deletes its files if that returns an error. But after
+/// a lost reply, the announcement may exist despite the error.
 async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> TestResult {
     set_up_nodes(&cluster, &[("/parts", "")]).await?;
     let client = cluster.connect().await?;
@@ -346,9 +349,9 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> TestResul
     // token, so `/state` must end with the greatest token that was written.
     let (first_token, second_token) = tokio::try_join!(control(first), control(second))?;
     let written: i64 = node_text(&cluster, "/state").unwrap_or_default().parse()?;
-    let newest: i64 = first_token.max(second_token).ok_or("the second controller writes")?.to_string().parse()?;
+    let newest: i64 = first_token.max(second_token).ok_or("neither controller has written")?.to_string().parse()?;
     // `written` can be greater: a write whose reply is lost is applied, but returns no token.
-    assert!(written >= newest, "an old leader has written behind a new one");
+    assert!(written >= newest, "an old leader has overwritten the state of its successor");
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use crate::explore::{TestResult, child_count, ensure_node, retry_on_fault, set_u
 
 /// Explores a test that must fail, and returns the report.
 fn failure_report<F: Future<Output: Outcome>>(test: impl FnMut(Cluster) -> F) -> String {
-    let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
+    let report = Explorer::new().try_run(test).expect_err("some run should fail").to_string();
     println!("{report}");
     report
 }
@@ -40,9 +40,10 @@ async fn submits_twice(cluster: Cluster) -> TestResult {
 fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
     let report = failure_report(submits_twice);
 
-    // There are 22 runs: ten faults for each of two writes, and a first and a last run without a
-    // fault, which must match. Runs 2 to 11 cover request 1, so run 13 is the second fault of
-    // request 2. `>` marks the step with the fault. The times are virtual, and so repeatable.
+    // Runs 1 and 22 have no fault. In between, each of the two writes gets ten faults: request 1 in
+    // runs 2 to 11, and request 2 in runs 12 to 21. `lost` is the second fault, so run 13 fails.
+    //
+    // `>` marks the step with the fault. The times are virtual, and so repeatable.
     let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
     let expected = [
         "failed in run 13 of 22: the reply to request 2 of client 1 was lost",
@@ -99,7 +100,7 @@ fn an_error_is_a_failure() {
 
     assert!(report.contains("not applied, connection cut\n"));
     assert!(report.contains("  the test returned an error: connection lost before the reply"));
-    // The report advises a client without faults, in case the call only prepares the test.
+    // The failed call might be mere test setup, so the report suggests a client without faults.
     assert!(report.contains("cluster.reliable().connect()"));
 }
 
@@ -183,8 +184,8 @@ fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook()
         _ = tokio::spawn(async { panic!("in a task") }).await;
     });
     let after_take_hook = failure_report(async |cluster: Cluster| {
-        // This hook is removed but stays alive, so `explore` does not notice. `cluster.spawn`
-        // reports the panic without it.
+        // `explore` notices that its hook was replaced only when that hook is dropped. `_hook`
+        // keeps it alive, so it is not reinstalled. `cluster.spawn` must catch the panic itself.
         let _hook = std::panic::take_hook();
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = cluster.spawn(async { panic!("in a task") }).await;
@@ -215,7 +216,8 @@ fn a_run_that_never_yields_is_reported_while_it_lasts() {
     let parts = [
         "the run c1r1-lost seems stuck",
         "applied as /a, reply lost",
-        // Usual causes: retrying an error that returns at once, a real clock, a blocking task.
+        // The warning lists three usual causes: a loop that retries an immediate error, the use of
+        // a real clock, and a blocking task.
         "returns at once",
         "std::time::Instant",
         "spawn_blocking",
@@ -227,7 +229,7 @@ fn a_run_that_never_yields_is_reported_while_it_lasts() {
     }
 
     // `wait` closes the child's stdin, which unblocks the run.
-    assert!(child.wait().unwrap().success(), "a run that was only slow passes");
+    assert!(child.wait().unwrap().success(), "the warning alone must not fail the run");
 }
 
 #[test]

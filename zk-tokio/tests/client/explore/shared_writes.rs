@@ -1,8 +1,8 @@
 //! Concurrent additions of one client to an `AtomicNumber` share a write. These tests check what
 //! each caller learns.
 //!
-//! An addition takes two round trips: a read, and then a conditional write. So half a `ROUND_TRIP`
-//! after its start the read is in flight, and after one and a half the write.
+//! An addition takes two round trips: a read, and then a conditional write. So a test sleeps for
+//! 0.5 round trips to act while the read is in flight, and for 1.5 to act during the write.
 //!
 //! A `Cluster` is an in-memory server, which here delays each reply by `ROUND_TRIP`. `cut_after`
 //! makes it apply the next request of a kind and disconnect without a reply.
@@ -184,15 +184,15 @@ async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own()
 /// All three handles name `/n` in one session. They must not share a write, because their chroot or
 /// layout differs.
 #[tokio::test(start_paused = true)]
-async fn additions_keep_their_own_node_and_settings() {
+async fn additions_with_different_chroots_or_layouts_share_no_write() {
     let (cluster, client, number) = start_with_number("0").await;
     client.create("/app", b"").await.unwrap();
-    let below = decimal_number(&client.chroot("/app").unwrap(), "/n");
+    let chrooted = decimal_number(&client.chroot("/app").unwrap(), "/n");
     let binary = AtomicNumber::new(&client, "/n").unwrap();
 
-    let (ours, theirs, misread) = tokio::join!(number.add(1), below.add(2), binary.add(4));
+    let (at_root, in_chroot, misread) = tokio::join!(number.add(1), chrooted.add(2), binary.add(4));
 
-    assert_eq!([ours, theirs], [applied(0, 1), applied(0, 2)]);
+    assert_eq!([at_root, in_chroot], [applied(0, 1), applied(0, 2)]);
     // The default layout is binary, and cannot decode the decimal text.
     assert!(matches!(misread, Err(NumberError::Corrupt(_))), "{misread:?}");
     assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
@@ -227,15 +227,16 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     assert_eq!(add_concurrently(&number, [1, 1, 1]).await.map(|added| added.unwrap().applied().is_some()), [true; 3]);
     assert_eq!(write_count(&cluster, "/n"), 1);
 
-    // The read is answered when the first addition has less than a round trip left.
+    // Pause the server until 1.5 round trips before `first` times out. That leaves `first` enough
+    // time for the read, but not for the write.
     cluster.pause();
     let first = spawn_add(&number, 1);
     sleep(Duration::from_secs(2) - ROUND_TRIP * 3 / 2).await;
     let second = spawn_add(&number, 10);
     cluster.resume();
 
-    // `first` times out with the write in flight. Its 1 is still added to the 3, so `second` sees
-    // 4.
+    // `first` times out with the write in flight. The write still applies both additions: `first`
+    // takes the number from 3 to 4, and `second` from 4 to 14.
     assert_eq!([first.await.unwrap(), second.await.unwrap()], [Ok(Outcome::Unknown), applied(4, 14)]);
 }
 

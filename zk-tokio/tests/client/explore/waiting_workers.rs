@@ -5,11 +5,8 @@
 //! of the previous item claims at once. The others first back off for a random time.
 //!
 //! An idle worker has one-shot watches on two child lists, the items and the claims. When one
-//! fires, it lists both again. If that finds nothing to claim, the worker backs off and waits for
-//! the next event. The order of those two depends on competition:
-//!
-//! * A worker that competes with others waits for the event, and then backs off.
-//! * A worker that has never lost a claim backs off, and then waits for the event.
+//! fires, it lists both again. Each time that it finds nothing to claim, or loses a claim, its
+//! back-off grows. Getting an item resets the back-off to zero.
 //!
 //! Time is virtual, and a round trip takes 10 ms.
 
@@ -161,7 +158,7 @@ impl Fleet {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
+async fn a_batch_of_items_sends_each_idle_worker_one_event() {
     // Above 100 items, a worker caches the child list with a recursive watch, which reports every
     // item. The backlog of 150 checks that a worker drops that watch when it becomes idle.
     for backlog in [1, 150] {
@@ -187,8 +184,8 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
 /// An ack deletes an item, which fires the worker's own watch. The worker lists the queue, finds
 /// nothing to claim, and increases its back-off.
 ///
-/// That must not delay the next item. This worker has never lost a claim, so its back-off comes
-/// before the wait, and is over when the item arrives.
+/// That must not delay the next item. So a worker without competitors sleeps for its back-off right
+/// away, instead of after the next watch event. Here, that sleep is over when the item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -211,7 +208,7 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_item_waits_for_workers_that_end_without_close() {
+async fn crashed_workers_do_not_delay_items_until_their_sessions_expire() {
     let mut fleet = Fleet::without_workers().await;
     let mut longest = Duration::ZERO;
 
@@ -244,7 +241,7 @@ async fn idle_workers_that_poll_write_nothing() {
     // for each of the two child lists. It first lists without a watch, in case an item is ready.
     // Then it lists with a watch in order to wait, and removes the watch when it times out.
     let calls = 10 * 60;
-    assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests for a wait");
+    assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests per call of take_timeout");
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,7 +271,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_of_one_queue_with_long_jobs_take_turns() {
+async fn tasks_that_share_a_queue_rarely_claim_the_same_item() {
     let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
     (0..30).for_each(|_| fleet.start_worker(queue.clone(), Worker::ENDLESS_JOBS));
@@ -333,10 +330,10 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     // This worker stays busy with the first item, which leaves the second for `unpolled_take`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
-    // The worker needs one extra round trip. Its session does not know yet which operations the
-    // server supports, and holds back further requests until the first claim is answered. In the
-    // other tests, a worker finds out earlier, when it creates the queue's parent nodes. Here,
-    // `unpolled_take` has created them.
+    // A new session has to find out which operations the server supports, and holds back further
+    // requests until it knows. A worker normally finds out while it creates the queue's parent
+    // nodes. Here, `unpolled_take` has already created them, so the worker finds out from its first
+    // claim. That delays the delivery by one round trip.
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
@@ -372,7 +369,7 @@ async fn the_waiting_nodes_of_an_earlier_release_are_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_workers_take_no_room_below_a_quota() {
+async fn waiting_workers_do_not_use_up_a_node_quota() {
     let server = TestServer::builder().options(|options| options.enforce_quota = true);
     let mut fleet = Fleet::new(Cluster::from_builder(server).unwrap(), |queue| queue).await;
     fleet.add_workers(20, Worker::INSTANT_JOBS).await;
@@ -440,8 +437,8 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
 async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
     let fleet = Fleet::with_workers(10, Worker::ENDLESS_JOBS).await;
     // Recipes periodically call `exists` to find changes whose events an ACL has hidden. A
-    // `Cluster` suppresses these checks until an ACL denies a read. `/secret` only serves to turn
-    // them on.
+    // `Cluster` suppresses these checks until some ACL restricts reading. `/secret` only serves to
+    // turn them on.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
     fleet.producer.create("/secret", b"").acl(&unreadable).await.unwrap();
     // Three workers become busy. The other seven wait on child lists that are not empty.

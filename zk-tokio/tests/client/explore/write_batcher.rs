@@ -91,6 +91,7 @@ async fn tasks_that_keep_writing_share_one_transaction_per_round_trip() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     let (cluster, _client, batcher) = start_with_batcher().await;
+    // The server also throttles the first attempt, which the batcher must resend as a whole.
     cluster.throttle_request(OpCode::Multi);
 
     // One write, anywhere in the middle, goes to a missing node.
@@ -167,21 +168,21 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
     cluster.cut_after(OpCode::Multi);
     write_100("/a").await;
     // The transaction's size may have caused the disconnect, so the batcher sends single writes for
-    // a minute. The client limits its requests in flight (the *window*), but even the lowest limit
-    // allows these 100. So they still take one round trip.
+    // a minute. All 100 fit within the client's limit on requests in flight, so they still take one
+    // round trip.
     sleep_secs(10).await;
-    assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 }, "the minimum window admits all of them");
+    assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 100 }, "single writes must be pipelined");
     sleep_secs(60).await;
     assert_eq!(write_100("/a").await, Cost { round_trips: 1, requests: 1 });
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_that_drop_or_neglect_their_futures_hold_up_no_other() {
+async fn dropped_or_unpolled_writes_do_not_block_other_writes() {
     let (cluster, _client, batcher) = start_with_batcher().await;
     let create = |name| Op::create(format!("/a/{name}"), b"");
 
     let dropped_in_flight = enqueue(&batcher, create("1"));
-    let _neglected = enqueue(&batcher, create("2"));
+    let _unpolled = enqueue(&batcher, create("2"));
     // The batcher sends 1 and 2. While they are in flight, 3 and 4 wait in the queue.
     sleep(ROUND_TRIP / 2).await;
     let withdrawn = enqueue(&batcher, create("3"));
@@ -208,7 +209,7 @@ async fn a_throttled_write_is_not_retried_after_its_caller_has_given_up() {
 }
 
 #[test]
-fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
+fn large_writes_respect_the_size_limits_of_the_queue_and_of_transactions() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let (cluster, _client, batcher) = runtime.block_on(start_with_batcher());
     let data = vec![0; 200_000];

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// What a comparison has found besides the plan's nodes.
+/// The results of a comparison that the checks and messages need, in addition to the [`WritePlan`].
 #[derive(Default)]
 struct Comparison {
     /// The number of persistent nodes in the target, with its root.
@@ -86,8 +86,8 @@ impl MirroredTrees<'_> {
         if self.args.counters.no_counters {
             warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
         }
-        // `warn_once` would not do here: it compares texts, and the count can change between
-        // passes.
+        // This note needs its own flag. `warn_once` suppresses only identical texts, and the count
+        // in this one can change between passes.
         if missing_quotas > 0 && !self.has_noted_quotas.get() {
             self.has_noted_quotas.set(true);
             note(format_args!("zk: {missing_quotas} quotas are left to a run without --follow"));
@@ -126,8 +126,8 @@ impl MirroredTrees<'_> {
         assume_source_limits(&mut plan, &comparison.quotas);
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
-        // The comparison reports a failure here for each unreadable node, and for each path that an
-        // ephemeral node blocks. Both sessions share this count.
+        // The comparison skips unreadable nodes, and only reports them to `failures`, which both
+        // sessions share. So count the failures to find out whether there were any such nodes.
         let failures = &self.source.session.failures;
         let failures_before = failures.count();
         self.sync_and_compare(|compared| {
@@ -150,8 +150,9 @@ impl MirroredTrees<'_> {
             }
             Ok(())
         })?;
-        let failures_if_all_readable = failures_before + comparison.blocked_by_ephemerals;
-        comparison.has_unreadable_nodes = failures.count() > failures_if_all_readable;
+        // Each `Occupied` path is reported as a failure too. Any further one is an unreadable node.
+        let new_failures = failures.count() - failures_before;
+        comparison.has_unreadable_nodes = new_failures > comparison.blocked_by_ephemerals;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
         comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.in_source));
         Ok((plan, comparison))
@@ -166,7 +167,8 @@ impl MirroredTrees<'_> {
         }
         self.check_delete_limit(&plan, comparison)?;
         // Ephemeral nodes in the target can block a write or a deletion. `--follow` tolerates them,
-        // because they may disappear before the final run without `--follow`.
+        // because a migration ends with a separate run of plain `zk mirror`, and they may be gone
+        // by then.
         if !self.args.follow {
             if comparison.blocked_by_ephemerals > 0 {
                 return Err(self.refusal("ephemeral nodes are in the way"));
@@ -199,7 +201,7 @@ impl MirroredTrees<'_> {
 
     /// Guards against a mistyped command that would delete more than half of the target:
     ///
-    /// * The source and the target may be swapped. So the user, if there is one, must confirm.
+    /// * The source and the target may be swapped. So an interactive user must confirm.
     /// * An unset variable may have left `/` as the target, as in `zk mirror /app /$UNSET`. So a
     ///   subtree replaces a whole ensemble only if the user confirms at the prompt. `--yes` is not
     ///   enough.

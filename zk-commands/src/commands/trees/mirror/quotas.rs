@@ -28,7 +28,7 @@ impl MirroredTrees<'_> {
         self.with_target_quota_nodes(quota, |nodes| {
             nodes.check_writable(exists_in_target)?;
             if !exists_in_target {
-                // A new quota also needs the source quota's ACL.
+                // `copy_quota` will copy the source quota's ACL, so check that it can be read.
                 self.source_quota_acl(&quota.first.server_path)?;
             }
             Ok(())
@@ -43,7 +43,7 @@ impl MirroredTrees<'_> {
         })
     }
 
-    /// Calls `work` with the nodes of a quota in the target.
+    /// Calls `work` with the target's nodes for this quota, which are below `/zookeeper/quota`.
     fn with_target_quota_nodes(
         &self,
         quota: &QuotaDifference,
