@@ -11,10 +11,12 @@ pub enum Fault {
     Reset,
     /// A connection is cut right after a request was delivered, so that its reply is lost.
     CutBehindRequest,
-    /// Bytes to the server are held back for some time. In workloads that test recipes, the server
-    /// may instead delay a write on its way to the leader, together with a handshake of the same
-    /// session. The handshake moves the session back to that server, so the leader can commit the
-    /// write after the session's later requests.
+    /// Bytes to the server are held back for some time.
+    ///
+    /// In workloads that test recipes, the server itself may stall instead. It holds back a write
+    /// and the session's next handshake, while the client moves on to another server. When the
+    /// handshake finally reaches the leader, the session moves back to the first server. The leader
+    /// can then commit the old write, after the session's later requests.
     StallUp,
     /// Bytes to the client are held back for some time.
     StallDown,

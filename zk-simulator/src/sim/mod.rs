@@ -62,7 +62,7 @@
 //!     self, Application, Config, Oracle, Phase, Process, Rng, Violation, Workload,
 //! };
 //!
-//! /// All clients count up, by conditional writes, and no count is lost.
+//! /// All clients increment a counter with conditional writes. No increment may be lost.
 //! struct Counting;
 //!
 //! impl Workload for Counting {

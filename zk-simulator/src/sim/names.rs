@@ -1,8 +1,8 @@
 //! The names under which [`Coverage`](super::Coverage) counts operations, errors and events, and
 //! the list of those that are [`expected`] to occur over many seeds.
 //!
-//! A new operation, error or event is named `UNCLASSIFIED`, which fails tests. To fix them,
-//! classify it here as either expected or impossible in a simulation.
+//! When `zk-proto` gains an operation, error or event, it is counted as `UNCLASSIFIED`, and tests
+//! fail. Give it a name here, and add it to [`expected`] unless it cannot occur in a simulation.
 
 use super::{
     faults::{Fault, Refusal},
@@ -224,11 +224,12 @@ fn expect_protocol_coverage(expect: &mut impl FnMut(&'static str, &[&'static str
     expect("end", &["Closed", "Expired", "AuthFailed"]);
 }
 
-/// Each kind of watch is a class. None reports `Unsupported`: all servers have persistent watches.
+/// Lists the events that each kind of watch must report. The kind is the counter's class.
+/// `Unsupported` is not expected, because all simulated servers support persistent watches.
 fn expect_watch_events(expect: &mut impl FnMut(&'static str, &[&'static str])) {
     const SESSION_ENDED: &str = "its session is over";
     expect("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
-    // An `exists` watch is on a missing node. On an existing node, the call sets a data watch.
+    // This class covers only missing nodes, because `exists` sets a data watch on an existing one.
     expect("exists", &["NodeCreated", SESSION_ENDED]);
     expect("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
     let changes = ["NodeCreated", "NodeDeleted", "NodeDataChanged", "Resync", SESSION_ENDED];

@@ -10,7 +10,7 @@ use zk_proto::{Instant, Zxid};
 const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01B3;
 
-// Each event in the digest begins with four numbers, of which the first is one of these tags.
+// Each event is hashed as one of these tags and three numbers. A write also adds its bytes.
 const WRITE_TAG: u64 = 1;
 const READ_TAG: u64 = 2;
 const TRANSACTION_TAG: u64 = 3;
@@ -113,7 +113,8 @@ impl Trace {
     }
 
     pub(crate) fn hash_transaction(&mut self, zxid: Zxid, effect_count: usize) {
-        self.mix([TRANSACTION_TAG, u64::try_from(zxid.0).unwrap_or_default(), effect_count as u64, 0]);
+        let padding = 0;
+        self.mix([TRANSACTION_TAG, u64::try_from(zxid.0).unwrap_or_default(), effect_count as u64, padding]);
     }
 
     /// Mixes numbers into the digest.

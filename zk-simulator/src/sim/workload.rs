@@ -99,17 +99,17 @@ pub enum Phase {
     Leaving,
 }
 
-/// How often a workload faces a late write: one whose connection was lost, and that is applied
-/// after later requests of its session.
+/// How often the simulator causes a *late write*: the client loses the connection on which it sent
+/// a write, and the ensemble applies that write only after later requests of the session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LateWrites {
     /// Never, because the workload's checks would fail on one.
     #[default]
     Never,
-    /// As one fault among all others.
+    /// Occasionally: server stalls, which cause late writes, are one of many random faults.
     Rare,
-    /// In some runs, most faults are server stalls, which cause late writes. It takes many stalls
-    /// to hit one of the writes that matter to a recipe.
+    /// In some runs, most faults are server stalls. It takes many stalls to hit one of the writes
+    /// that matter to a recipe.
     Frequent,
 }
 
@@ -171,8 +171,9 @@ impl Process {
         self.net.borrow().has_paused_since(self.number, since)
     }
 
-    /// Returns whether `error` has the code of a [`Refusal`](super::Refusal) that has begun in this
-    /// run. That is a fault in which servers reject requests, for example because of a quota.
+    /// Returns whether `error` has the code of any [`Refusal`](super::Refusal) injected so far in
+    /// this run. A refusal is a fault in which servers reject requests, for example because of a
+    /// quota.
     pub fn is_refusal(&self, error: &Error) -> bool {
         self.net.borrow().injected_refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
     }
@@ -184,14 +185,14 @@ impl Process {
     }
 
     /// Returns whether an injected fault explains why the call described by `scope` has failed.
-    /// Beyond `is_refusal`, a server must have returned this error to a request in `scope`, so that
-    /// a refusal elsewhere in the run cannot hide a bug.
+    /// This is stricter than `is_refusal`: a server must also have returned this error to a request
+    /// in `scope`. Otherwise a refusal elsewhere in the run could hide a bug.
     pub(crate) fn is_injected_refusal(&self, scope: &CallScope, error: &Error) -> bool {
         let net = self.net.borrow();
         self.is_refusal(error) && error.code().is_some_and(|code| net.checker.refusal_log().has_refused(scope, code))
     }
 
-    /// Returns whether a server was too busy to set the client's watches again on its latest
+    /// Returns whether the server has throttled the `setWatches` request on the client's latest
     /// connection. Replies may then show a change before its event comes.
     pub(crate) fn was_set_watches_throttled(&self) -> bool {
         self.net.borrow().checker.was_set_watches_throttled(self.number)

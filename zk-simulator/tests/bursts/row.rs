@@ -59,8 +59,9 @@ impl Row {
         if self.growth == Growth::Superlinear {
             return self.check_growth(TINY, Growth::Superlinear);
         }
-        // The small size goes first, because a large superlinear burst would not end. It has too
-        // few nodes to reach `max_ephemeral_bytes`, so `NodePerCall` rows measure as `Linear` too.
+        // Try `SMALL` first: if the call has become superlinear, a large burst would not finish.
+        // Expect `Linear` even for a `NodePerCall` row, because `SMALL` creates too few nodes to
+        // exceed `max_ephemeral_bytes`.
         self.check_growth(SMALL, Growth::Linear)?;
         if !is_large {
             return Ok(());

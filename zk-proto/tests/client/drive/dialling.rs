@@ -91,7 +91,7 @@ fn an_unreachable_address_delays_only_one_connect_by_a_quarter_second() {
 }
 
 #[test]
-fn an_address_that_was_silent_is_used_where_there_is_no_other() {
+fn a_formerly_silent_address_is_used_if_no_other_works() {
     let mut driven = DrivenClient::new(Network::new(&[("h1", &ADDRESSES[..2])]), config());
     driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
     driven.run_until_connected();
@@ -106,10 +106,11 @@ fn an_address_that_was_silent_is_used_where_there_is_no_other() {
     assert!(driven.run_until_connected() < Duration::from_secs(1));
 }
 
-/// Each attempt ends before it dials a second address, and both addresses have failed before. If
-/// the client always began with the same one, it might never find the one that recovers.
+/// The attempt timeout is so short that each attempt dials only one address. Both addresses fail at
+/// first, so the client prefers neither. It must vary the address between attempts, or it might
+/// never find the one that recovers.
 #[test]
-fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
+fn short_attempts_find_an_address_that_has_recovered() {
     for seed in 0..20 {
         let mut config = config();
         // Shorter than the head start of an address.
@@ -157,7 +158,7 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
 }
 
 #[test]
-fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
+fn a_read_only_client_finds_a_writable_address_added_to_dns_later() {
     let mut config = config();
     config.read_only = true;
     let mut driven = DrivenClient::new(one_host(), config);
@@ -183,8 +184,9 @@ fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
         let session = driven.client.session().unwrap();
         disconnect(&mut driven, 0);
 
-        // A server without a quorum serves no client, but may have all transactions. 100 s is
-        // enough to try every address many times.
+        // Only one server is known to be behind. The other two have no quorum, so the client cannot
+        // tell whether they have its transactions, and must keep the session. 100 s is enough to
+        // try every address many times.
         driven.net.set_listener(&ADDRESSES[..1], Listener::Behind);
         driven.net.set_listener(&ADDRESSES[1..], Listener::WithoutQuorum);
         advance_in_steps(&mut driven, Duration::from_secs(100), 4 * TICK);
@@ -219,7 +221,8 @@ fn a_session_survives_a_dns_outage() {
     driven.run_until_connected();
 
     driven.net.slow_down_lookups(Duration::from_secs(1_000));
-    // Each dial waits 100 ms for the lookup before it falls back. The bound adds one tick.
+    // Each dial waits 100 ms for the lookup before it uses the cached address. The bound adds one
+    // tick.
     for index in 0..5 {
         disconnect(&mut driven, index);
         assert!(driven.run_until_connected() <= Duration::from_millis(150), "the cached address is used");
@@ -229,8 +232,8 @@ fn a_session_survives_a_dns_outage() {
     assert_eq!(driven.net.state().lookups, 2, "the hanging lookup is not restarted");
 }
 
-/// An old address may belong to another ensemble by now, and a new session would silently start
-/// there. So the client waits for the lookup.
+/// A cached address may belong to another ensemble by now, and a new session would silently start
+/// there. So without a session to resume, the client waits for the lookup.
 #[test]
 fn a_new_session_does_not_use_the_addresses_found_earlier() {
     let mut config = config();
@@ -264,7 +267,8 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
                 known_dials = dials;
                 dialled_at = elapsed;
             }
-            // The servers answer only for an instant, 3 s after the latest dial.
+            // Imitate a response time of 3 s: once the latest dial is that old, let the servers
+            // answer, and then silence them again. A redial restarts the wait.
             if elapsed == dialled_at + Duration::from_secs(3) {
                 driven.net.set_listener(&ADDRESSES, Listener::Answering);
                 driven.run_until_idle();
@@ -317,7 +321,7 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
 
     net.set_listener(&ADDRESSES[..1], Listener::Answering);
 
-    let Poll::Ready(Ok(stream)) = task.poll() else { panic!("it is open") };
+    let Poll::Ready(Ok(stream)) = task.poll() else { panic!("expected the first dial to succeed") };
     assert_eq!(stream.0.borrow().address, Some(address("10.0.0.1:1")));
 }
 

@@ -47,8 +47,7 @@ fn the_servers_of_the_records_are_dialled_at_once() {
     assert_eq!(driven.client.servers().to_string(), "h1:1,h2:1");
     assert_eq!(driven.client.root().as_str(), "/app");
     assert_eq!(driven.net.dialled().len(), 1);
-    // The SRV lookup must not be counted as a failed connection.
-    assert_eq!(driven.client.metrics().links_failed, 0, "the lookup was no connection");
+    assert_eq!(driven.client.metrics().links_failed, 0, "the SRV lookup must not count as a failed connection");
 }
 
 #[test]
@@ -67,7 +66,7 @@ fn the_session_moves_when_the_records_change() {
 
 /// A DNS outage must not empty the server list or cause a reconnect.
 #[test]
-fn records_that_are_gone_change_nothing() {
+fn a_failed_or_empty_lookup_keeps_the_server_list() {
     let mut driven = start_with_records("h1:1");
 
     // The lookup fails if the name is gone, and otherwise returns no records.
@@ -86,7 +85,7 @@ fn records_that_are_gone_change_nothing() {
 
 /// The SRV name does not exist when the client starts, so its first lookups fail.
 #[test]
-fn records_are_looked_up_until_there_are_any() {
+fn the_first_lookup_is_retried_until_records_exist() {
     let mut driven = DrivenClient::new(three_hosts(), config());
     advance_secs(&mut driven, 5);
     assert!(!driven.is_connected());

@@ -37,7 +37,7 @@ fn tcp_acks_distinguish_a_silent_server_from_an_unreachable_one() {
 }
 
 #[test]
-fn many_answered_callers_send_their_next_requests_in_one_write() {
+fn requests_that_follow_a_batch_of_replies_are_sent_in_one_write() {
     let mut config = config();
     // Allow all 100 reads in flight from the start.
     config.limits.min_in_flight_requests = 100;
@@ -115,10 +115,11 @@ fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
         assert!(read.result().is_ok());
     }
 
-    let set = driven.net.state().deadlines.len() - before;
-    assert!(set <= 1, "set {set} times");
+    let timer_resets = driven.net.state().deadlines.len() - before;
+    assert!(timer_resets <= 1, "the timer was reset {timer_resets} times");
     // The timer must still fire. The client disconnects after two thirds of the timeout without a
-    // reply, so it stays connected only if it pings after the first step.
+    // reply, so it stays connected only if the timer triggers a ping during the first `advance`
+    // below.
     driven.advance(TIMEOUT / 3);
     driven.advance(TIMEOUT / 3);
     assert!(driven.is_connected(), "pings are still sent");

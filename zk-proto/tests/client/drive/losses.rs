@@ -133,8 +133,8 @@ fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
     }
 }
 
-/// Closes the client's first and only connection. The client then tries to reconnect for 3 s, a
-/// third of the session timeout, to the listeners that the test has set.
+/// Closes the client's first and only connection. Then lets the client try to reconnect for 3 s, a
+/// third of the session timeout.
 fn begin_outage(driven: &mut DrivenClient) {
     driven.net.socket(0).borrow_mut().is_closed_by_server = true;
     advance_in_steps(driven, TIMEOUT / 3);
@@ -154,7 +154,7 @@ fn connect_failure(net: &Network, servers: &str) -> ConnectFailure {
 }
 
 #[test]
-fn a_report_names_each_way_to_fail_and_its_error() {
+fn last_loss_has_the_cause_and_message_of_each_failure() {
     for &Failure { listener, cause, is_certain, message } in FAILURES {
         let mut driven = connected(config());
         driven.net.set_listener(&ADDRESSES, listener);
@@ -168,7 +168,7 @@ fn a_report_names_each_way_to_fail_and_its_error() {
 }
 
 #[test]
-fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
+fn the_connect_error_has_the_cause_and_message_of_each_failure() {
     for &Failure { listener, cause, is_certain, message } in FAILURES {
         let net = three_hosts();
         net.set_listener(&ADDRESSES, listener);
@@ -189,8 +189,8 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
     driven.net.set_listener(&ADDRESSES, Listener::Closing);
     begin_outage(&mut driven);
-    // Extend the outage from 3 s to 7.4 s, which the session survives. That is over three quarters
-    // of its timeout, so a client that mistook this for an election would report a slow election.
+    // Extend the outage from 3 s to 7.4 s, which the session survives. A real election of that
+    // length (over three quarters of the 9 s timeout) would be reported as too long.
     advance_in_steps(&mut driven, Duration::from_millis(4_400));
 
     driven.net.set_listener(&ADDRESSES, Listener::Answering);
@@ -245,7 +245,7 @@ fn a_name_that_does_not_resolve_is_reported_as_a_failed_lookup() {
 }
 
 #[test]
-fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
+fn the_cause_is_uncertain_if_both_the_lookup_and_the_cached_address_fail() {
     let mut driven = connected(Config::new("h1".parse().unwrap()));
     // From now on, no name resolves. The client falls back to the address from its last lookup,
     // which refuses. It cannot tell whether the server has moved or is down.
@@ -345,7 +345,7 @@ fn fail_fast_fails_when_each_server_has_failed_once_and_names_each_cause() {
 }
 
 #[test]
-fn fail_fast_connects_to_the_last_server_or_address_of_the_round() {
+fn fail_fast_tries_every_server_and_address_before_giving_up() {
     // Only the third address works. The seed varies the order in which the client tries them.
     for seed in 0..10 {
         let one_name = Network::new(&[("h1", &ADDRESSES)]);

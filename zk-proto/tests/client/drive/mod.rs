@@ -22,6 +22,8 @@ const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 const STEP: Duration = Duration::from_millis(20);
 /// The time step of [`DrivenClient::run_until_connected`] and of the dialling tests.
 const TICK: Duration = Duration::from_millis(50);
+/// A wait that takes more time steps than this fails the test.
+const MAX_STEPS: u32 = 2_000;
 
 fn one_host() -> Network {
     Network::new(&[("h1", &ADDRESSES[..1])])
@@ -59,7 +61,8 @@ impl DrivenClient {
         loop {
             self.poll();
             if !self.net.serve() {
-                return self.poll();
+                self.poll();
+                return;
             }
         }
     }
@@ -83,13 +86,13 @@ impl DrivenClient {
 
     /// Lets time pass until the client is connected. Returns how long that took.
     fn run_until_connected(&mut self) -> Duration {
-        for step in 0..2_000 {
+        for step in 0..MAX_STEPS {
             if self.is_connected() {
                 return TICK * step;
             }
             self.advance(TICK);
         }
-        panic!("not connected in 100 s");
+        panic!("not connected after {:?}", TICK * MAX_STEPS);
     }
 }
 
@@ -100,7 +103,7 @@ fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Durat
     let runtime = ManualRuntime::default();
     let mut connecting = ManualTask::pending(builder.with_runtime(runtime.clone()).connect());
     let mut event_loop = ManualTask::new(drive(runtime.take_driver(), net.clone()));
-    for step in 0..2_000 {
+    for step in 0..MAX_STEPS {
         _ = event_loop.poll();
         net.serve();
         if connecting.wakes.take_count() > 0 {
@@ -110,5 +113,5 @@ fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Durat
         }
         net.advance(STEP);
     }
-    panic!("`connect` was not woken");
+    panic!("`connect` did not finish, or was not woken");
 }

@@ -17,7 +17,7 @@ fn the_configured_chroot_is_added_to_every_path_and_removed_from_replies() {
     assert_eq!(sent.path(), "/app/x");
     pair.answer(&sent, &record(&CreateResponse { path: Some("/app/x".into()) }));
 
-    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("a good reply") };
+    let Some(Event::Reply { result: Ok(reply), .. }) = pair.next_event() else { panic!("expected a successful reply") };
     assert_eq!(reply.decode::<Create<'_>>().unwrap(), "/x");
 }
 
@@ -62,8 +62,7 @@ fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     pair.take_events();
 
     pair.with_session(|session| session.unwatch(watch));
-    // No `removeWatches` is sent, because three watchers still need the server's watch.
-    assert_eq!(pair.take_ops(), [], "others are left on the same node");
+    assert_eq!(pair.take_ops(), [], "no removeWatches expected: three watchers still need the server's watch");
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/app/x/y", 7));
 
     let reported = ["app: NodeDataChanged /x/y", "x: NodeDataChanged /y", "server: NodeDataChanged /app/x/y"];

@@ -17,6 +17,9 @@
 
 use crate::session::support::*;
 
+/// The default time limit for closing a session.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[test]
 fn expiry_fails_every_open_request_once_and_is_reported_last() {
     let mut pair = Pair::connected();
@@ -82,9 +85,9 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
     pair.with_session(|session| session.set_servers(servers("a,b,c")));
     pair.disconnect();
-    // With several servers, it takes two refusals to expire the session. After the first, the
-    // client retries its previous server, because a local session (`localSessionsEnabled`) is known
-    // only there.
+    // The first "session expired" comes from a different server, which would not know a local
+    // session (`localSessionsEnabled`). So the client also asks its previous server before it
+    // accepts the expiry.
     pair.connect(&Handshake::session_expired());
     pair.connect(&Handshake::session_expired());
     pair.take_events();
@@ -108,9 +111,9 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
 #[test]
 fn a_live_or_detached_session_is_not_renewed() {
     let mut pair = Pair::connected();
-    assert!(!pair.with_session(|session| session.renew()), "while it lives");
+    assert!(!pair.with_session(|session| session.renew()), "a live session was renewed");
     pair.with_session(|session| session.detach().is_some());
-    assert!(!pair.with_session(|session| session.renew()), "after it was closed");
+    assert!(!pair.with_session(|session| session.renew()), "a detached session was renewed");
 }
 
 /// If each new session expires at once, the delay before the next dial must grow. Resetting the
@@ -165,7 +168,7 @@ fn a_pinned_request_goes_out_when_its_session_is_resumed() {
 }
 
 #[test]
-fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
+fn closing_sends_the_queued_requests_and_rejects_new_ones() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/e", mode: Default::default() }, 'w', "w");
     pair.answer_next(&stat_body());
@@ -199,14 +202,13 @@ fn closing_ends_at_its_time_limit() {
         pair.with_session(|session| session.close());
         // `close` takes no time argument, and the session has not seen the last second pass. So it
         // asks for an immediate timer, and starts the time limit when that fires.
-        assert!(pair.session().poll_timeout().unwrap() <= pair.now, "due at once, to learn the time");
+        assert!(pair.session().poll_timeout().unwrap() <= pair.now, "expected an immediate timer");
         pair.run_timers();
         if is_sent {
             pair.flush();
         }
 
-        // The default time limit for closing.
-        pair.advance_expecting_no_early_event(2 * SECOND);
+        pair.advance_expecting_no_early_event(CLOSE_TIMEOUT);
 
         let sent = if is_sent { "Perhaps" } else { "No" };
         assert_eq!(pair.take_events(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
@@ -248,8 +250,8 @@ fn closing_before_the_handshake_ends_the_session_at_once() {
 /// Once the connect request is sent, the server may have created the session. So `close` must
 /// finish the handshake and send `closeSession`, or the session would stay until it expires.
 ///
-/// The credentials extend the handshake past the connect response, until the auth reply. So in both
-/// cases, `close` is called during the handshake.
+/// With credentials configured, the handshake lasts until the auth reply. The test calls `close`
+/// once before the connect response, and once between that response and the auth reply.
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
     for closes_after_response in [false, true] {
@@ -283,8 +285,7 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
     pair.start_handshake();
     pair.with_session(|session| session.close());
     pair.run_timers();
-    // The default time limit for closing.
-    pair.advance(2 * SECOND);
+    pair.advance(CLOSE_TIMEOUT);
     assert_eq!(pair.take_events(), ["Ended(Closed)"]);
 }
 
@@ -297,24 +298,24 @@ fn a_detached_session_is_resumed_by_another_process() {
     pair.answer_next(&data_body(b""));
     pair.submit(&GetData::new("/b"), 'b');
 
-    let credentials = pair.with_session(|session| session.detach()).expect("there is a session");
+    let ticket = pair.with_session(|session| session.detach()).expect("there is a session");
 
     assert_eq!(pair.take_events(), ["a: Ok", "b: Ended { end: Closed, sent: No }", "Ended(Closed)"]);
-    let mut other = Pair::new(resuming(Some(credentials)));
-    assert_eq!(other.session().valid_until(), None, "nothing is known until a server says so");
+    let mut other = Pair::new(resuming(Some(ticket)));
+    assert_eq!(other.session().valid_until(), None, "validity is unknown before the handshake");
     let handshake = other.connect(&Handshake::default());
     assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0x5E55), 0x42));
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
     assert_eq!(other.take_events(), ["Connected resumed"]);
     other.submit(&GetData::new("/c"), 'c');
-    // The first process has used xids 1 and 2, and the second continues after them.
+    // The first process has used xids 1 and 2, and the second starts at a random xid.
     assert!(other.take_request().xid > 2, "a reused xid could match a reply to the first process");
 }
 
 #[test]
 fn a_session_that_another_process_cannot_resume_has_expired() {
-    let credentials = Pair::connected().session().session_ticket();
-    let mut other = Pair::new(resuming(credentials));
+    let ticket = Pair::connected().session().session_ticket();
+    let mut other = Pair::new(resuming(ticket));
     other.connect(&Handshake::session_expired());
     assert_eq!(other.take_events(), ["Ended(Expired)"]);
     assert!(other.with_session(|session| session.renew()));
@@ -329,9 +330,9 @@ fn without_a_session_there_is_no_ticket() {
     assert_eq!(pair.session().state(), &State::Ended(End::Closed));
 }
 
-fn resuming(credentials: Option<SessionTicket>) -> Config {
+fn resuming(ticket: Option<SessionTicket>) -> Config {
     config_with(|config| {
         config.servers = servers("b");
-        config.credentials = credentials;
+        config.credentials = ticket;
     })
 }

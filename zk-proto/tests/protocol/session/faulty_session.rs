@@ -81,8 +81,8 @@ pub(super) struct FaultySession {
     wall_time: Duration,
     time_suspended: Duration,
     link: Option<Link>,
-    /// When the servers begin to count the session timeout: at the client's last message, or at the
-    /// end of an election, which may be in the future.
+    /// The servers expire the session one timeout after this wall-clock time. It is normally the
+    /// time of the client's last message. During an election, it is the election's scheduled end.
     timeout_start: Duration,
     is_killed: bool,
     /// Whether the operating system reports which bytes were acknowledged.
@@ -91,8 +91,10 @@ pub(super) struct FaultySession {
     pub(super) retransmissions: u32,
 }
 
+/// The session's current connection or connection attempt.
 struct Link {
     id: LinkId,
+    /// False until the dial has succeeded.
     is_open: bool,
     is_handshake_done: bool,
     to_server: BytesMut,
@@ -195,8 +197,8 @@ impl FaultySession {
 
     /// Closes the connection or the session for the faults that begin exactly now.
     ///
-    /// The model jumps over stalls and suspensions, so a fault that begins during one closes
-    /// nothing. It only affects the connection attempts and requests that follow.
+    /// This misses a fault that begins during a stall or suspension, because `advance` skips that
+    /// time. Such a fault only affects later connection attempts and requests.
     fn start_due_faults(&mut self) {
         for period in self.periods.clone() {
             if period.from != self.wall_time {
@@ -282,7 +284,7 @@ impl FaultySession {
         if is_wanted || !self.reports_tcp_acks {
             return;
         }
-        // Without a network, TCP keeps retransmitting pings: say three, of 12 bytes each.
+        // Without a network, assume that three pings of 12 bytes each are unacknowledged.
         let (unacknowledged, retransmissions) =
             if self.is_active(Fault::NoNetwork) { (3 * 12, self.retransmissions) } else { (0, 0) };
         // The time since the last TCP acknowledgement. The model uses a fixed, plausible value.

@@ -69,14 +69,14 @@ fn trailing_bytes_after_a_record_are_ignored() {
 /// A length prefix alone must not make the session allocate the whole frame, or a server could
 /// exhaust its memory with a few bytes. Once the body arrives, the buffer must grow in few steps.
 #[test]
-fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
+fn a_large_frame_is_allocated_lazily_and_in_few_steps() {
     // Drive a session without a `Pair`, whose own allocations would distort the measurement. Send
     // one read, which gets the xid 1.
     let seed = [0; 32];
     let mut session: Session<char> = Session::new(default_config(), seed);
     let now = Instant::ORIGIN;
     session.handle_timeout(now);
-    let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
+    let Wants::Link { id, .. } = session.wants() else { panic!("expected the session to dial") };
     session.handle_connected(id, now);
     session.poll_transmit(id, now);
     session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);
@@ -90,8 +90,8 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
         input.extend_from_slice(&large[..10]);
         session.handle_input(id, &mut input, now);
     });
-    // The session reserves only 64 KiB at first. The bound is loose, but far below the claim.
-    assert!(claimed.bytes_max < 200 << 10, "{} bytes for a claim", claimed.bytes_max);
+    // The session reserves only 64 KiB at first. The bound is loose, but far below 1 MiB.
+    assert!(claimed.bytes_max < 200 << 10, "allocated {} bytes before the body arrived", claimed.bytes_max);
     let received = measure(|| {
         for piece in large[10..].chunks(64 << 10) {
             input.extend_from_slice(piece);
@@ -100,7 +100,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
     });
     // The bound allows for the frame and a few smaller buffers before it. Reallocating the buffer
     // for each of the 16 pieces would add up to over 8 MiB.
-    assert!(received.bytes_total < 3 << 20, "{} bytes for one of a MiB", received.bytes_total);
+    assert!(received.bytes_total < 3 << 20, "allocated {} bytes for a 1 MiB frame", received.bytes_total);
     assert!(input.is_empty());
 }
 

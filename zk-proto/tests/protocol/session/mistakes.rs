@@ -1,7 +1,8 @@
 //! Checks that a session test catches an injected bug (`--cfg zk_broken`).
 //!
-//! The simulator rarely catches this one: a client dispatches all events of one read together, so a
-//! caller that sees the reply usually sees the event too.
+//! The bug delivers a reply before an earlier watch event. The simulator rarely catches it, because
+//! a client dispatches everything from one socket read together. By the time a caller sees the
+//! reply, the event has usually arrived too.
 
 use std::panic::catch_unwind;
 

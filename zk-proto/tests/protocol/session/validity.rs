@@ -26,7 +26,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let handshake_sent_at = pair.now;
     pair.advance(3 * SECOND);
     pair.deliver(&Handshake::default().frame());
-    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "the handshake");
+    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "counts from the connect request");
 
     pair.advance(2 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
@@ -34,9 +34,9 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let sent = pair.take_request();
     let sent_at = pair.now;
     pair.advance(SECOND);
-    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "it is not answered");
+    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "an unanswered read must not count");
     pair.answer(&sent, &data_body(b""));
-    assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
+    assert_eq!(validity_of(&pair), sent_at + VALID, "counts from the answered read");
 
     // A ping is due after 7.5 s without a request. `flush` sends it, and `answer_ping` answers it.
     pair.advance(9 * SECOND);
@@ -44,7 +44,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let pinged = pair.now;
     pair.advance(4 * SECOND);
     pair.answer_ping();
-    assert_eq!(validity_of(&pair), pinged + VALID, "a ping");
+    assert_eq!(validity_of(&pair), pinged + VALID, "counts from the answered ping");
 }
 
 /// Only a complete reply shows when the server heard from the client. An event answers no request,
@@ -126,14 +126,13 @@ fn the_margin_can_be_chosen() {
     }
     // The session is valid for 30 s minus the margin.
     //
-    // It normally leaves a silent server after 20 s, two thirds of the timeout. A margin above the
-    // default of 7.5 s ends the validity earlier, so the session leaves earlier by the same amount.
+    // It disconnects from a silent server after two thirds of the timeout (20 s), minus the amount
+    // by which the margin exceeds its default of 7.5 s.
     let cases = [
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
-        // 2.5 s above the default.
+        // 20 s - (10 s - 7.5 s)
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
-        // This margin leaves no validity at all. But for leaving a silent server, it counts as at
-        // most half the timeout: 15 s, which is 7.5 s above the default.
+        // For the disconnect, the margin is capped at half the timeout: 20 s - (15 s - 7.5 s).
         Case { margin_secs: 60, valid_secs: 0, disconnects_after_ms: 12_500 },
     ];
     for case in cases {
@@ -148,7 +147,7 @@ fn the_margin_can_be_chosen() {
             pair.flush();
             pair.advance(Duration::from_millis(u64::from(step_ms)));
         }
-        assert!(!matches!(pair.session().state(), State::Connected { .. }), "a silent server is left");
+        assert!(!matches!(pair.session().state(), State::Connected { .. }), "still connected to a silent server");
     }
 }
 
@@ -160,7 +159,7 @@ fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
     let until = validity_of(&pair);
     pair.advance(3 * SECOND);
     pair.disconnect();
-    let State::Suspended { valid_until, .. } = pair.session().state().clone() else { panic!("suspended") };
+    let State::Suspended { valid_until, .. } = pair.session().state().clone() else { panic!("expected Suspended") };
     assert_eq!(valid_until, until);
 
     while pair.now < until {
@@ -214,7 +213,7 @@ fn give_up_after_ends_the_session_during_an_outage() {
 }
 
 #[test]
-fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
+fn give_up_after_restarts_with_each_outage() {
     let mut pair = Pair::connected_with(config_with(|config| config.give_up_after = Some(40 * SECOND)));
     // Each outage is shorter than the limit of 40 s, but any two together exceed it.
     for _ in 0..5 {
@@ -244,7 +243,7 @@ fn an_earlier_timestamp_is_ignored() {
     // Sends the read. Its bytes are not needed.
     pair.with_session(|session| session.poll_transmit(link, earlier).is_some());
     // The read counts as sent at 7 s and not at `earlier`, so it postpones the ping by 7 s.
-    assert_eq!(pair.session().poll_timeout(), ping_at.map(|at| at + 7 * SECOND), "sent now, not then");
+    assert_eq!(pair.session().poll_timeout(), ping_at.map(|at| at + 7 * SECOND), "the ping must be postponed");
     pair.with_session(|session| session.handle_disconnected(link, earlier));
     // A reconnect delay counted from `earlier` would have ended several seconds ago. The tolerance
     // of one second admits a timer that is due right now.
@@ -262,7 +261,7 @@ fn validity_uses_the_negotiated_timeout() {
 /// ClickHouse Keeper replies with these codes when Raft gives no result. The session may be over by
 /// then, so the client drops the link, and does not count the reply.
 #[test]
-fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
+fn a_connection_loss_or_timeout_reply_does_not_extend_validity() {
     for code in [ErrorCode::ConnectionLoss, ErrorCode::OperationTimeout] {
         let mut pair = Pair::connected();
         let before = validity_of(&pair);
@@ -284,5 +283,5 @@ fn fail_pending_dial(pair: &mut Pair) {
 }
 
 fn validity_of(pair: &Pair) -> Instant {
-    pair.session().valid_until().expect("a session that was up has a validity")
+    pair.session().valid_until().expect("the session has connected before")
 }

@@ -24,8 +24,8 @@ struct Tally {
     total: u32,
 }
 
-/// Returns the number of runs for each fault: by default 10, or 100 in CI. Pairs of faults get a
-/// tenth.
+/// Returns the number of runs for each fault: by default 10, or 100 in CI. Each pair of faults gets
+/// a tenth as many runs.
 fn runs_per_fault() -> u64 {
     std::env::var("VERDICTS").map_or(sized(10, 100), |runs| runs.parse().expect("VERDICTS is a number"))
 }
@@ -59,15 +59,15 @@ fn print_table_row(faults: &[Fault], tally: &Tally) {
 /// Different faults can look alike to a client, so the tests tolerate 5 % of wrong reports. But a
 /// wrong report must never claim to be certain.
 #[test]
-fn verdicts_name_the_cause_that_was_made_to_happen() {
-    println!("| what went wrong | named | as |\n|---|---|---|");
+fn verdicts_name_the_injected_fault() {
+    println!("| faults | correct reports | reported causes |\n|---|---|---|");
     for fault in Fault::ALL {
         let tally = simulate(&[fault], runs_per_fault());
         print_table_row(&[fault], &tally);
         // Nearly all runs must yield a report, or the checks below would prove little.
         assert!(
             u64::from(tally.total) * 100 >= runs_per_fault() * 95,
-            "{fault:?} causes a disconnect: {}",
+            "{fault:?} caused a disconnect in only {} runs",
             tally.total
         );
         assert!(tally.right * 100 >= tally.total * 95, "{fault:?}");
@@ -77,7 +77,7 @@ fn verdicts_name_the_cause_that_was_made_to_happen() {
 
 #[test]
 fn verdicts_name_one_of_two_causes() {
-    println!("| what went wrong | named | as |\n|---|---|---|");
+    println!("| faults | correct reports | reported causes |\n|---|---|---|");
     let mut overall = Tally::default();
     for first in Fault::ALL {
         for second in Fault::ALL.into_iter().filter(|second| *second != first) {

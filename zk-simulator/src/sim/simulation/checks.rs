@@ -15,9 +15,9 @@ use crate::sim::{
 };
 
 impl Simulation {
-    /// Checks a session that the servers have ended. Unless its client closed it, or an injected
-    /// fault expired it, it has expired for lack of heartbeats. Its client must then have stopped
-    /// relying on it, and must have had no chance to reconnect in time.
+    /// If `session` has expired for lack of heartbeats, checks that its client no longer relied on
+    /// the session, and could not have reconnected in time. Skips sessions that were closed by
+    /// their client or expired by an injected fault.
     pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
         if self.expired_by_fault.contains(&session) || net.checker.is_closing(session) {
@@ -49,12 +49,12 @@ impl Simulation {
     }
 
     /// Collects the facts that show whether the client could have kept an expired session alive.
-    /// Returns `None` if it could reach no server at the time of the expiry.
+    /// Returns `None` if the client could reach no server at the time of the expiry.
     fn expiry_facts(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
         let (timeout, last_heartbeat) = net.checker.heartbeats.last(session)?;
         let reachable_since = net.reachable_since(process)?.max(self.ensemble.available_since()?);
-        // If the last heartbeat predates the process, the process has taken the session over from
-        // another one, and has never connected.
+        // A process can start with the session of an earlier process. If the last heartbeat is
+        // older than this process, the session expired before this process first connected.
         let is_taken_over = self.running.get(&process).is_some_and(|running| last_heartbeat < running.started_at);
         Some(Expired {
             session,
@@ -72,10 +72,10 @@ impl Simulation {
         // If the workload changes the clients' timeouts, the time to reconnect has no known limit.
         let must_be_connected = self.have_faults_ended && self.run_state.has_default_timing.get();
         for (process, running) in &mut self.running {
-            // `reconnect_timer_start` is this check's stopwatch. Keep resetting it, except while
-            // the client should be connected and is not.
-            if !must_be_connected || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_))
-            {
+            let is_disconnected =
+                || !matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_));
+            let is_timer_running = must_be_connected && is_disconnected();
+            if !is_timer_running {
                 running.reconnect_timer_start = net.now;
             }
             let elapsed = net.now.saturating_since(running.reconnect_timer_start);
@@ -115,7 +115,10 @@ impl Simulation {
     pub(super) fn check_at_end(&mut self) -> Result<(), Violation> {
         if let Some(process) = self.processes().first() {
             let count = self.executor.task_count(*process);
-            return Err(Violation::new("rest", format!("client P{process} does not come to its end: {count} tasks")));
+            return Err(Violation::new(
+                "rest",
+                format!("client P{process} should have exited, but still has {count} tasks"),
+            ));
         }
         sessions::check_nothing_left(&self.ensemble, &self.net.borrow())
     }

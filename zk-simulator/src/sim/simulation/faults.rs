@@ -25,7 +25,7 @@ impl Simulation {
             return;
         }
         self.schedule_next_fault();
-        // In some runs of the workloads that test late writes, most faults are server stalls.
+        // Some workloads need many server stalls, so a stall may replace the random choice.
         let is_server_stall = self.draw_server_stall_instead();
         let fault = if is_server_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
         // The fault draws its random numbers from a fork, and leaves the main generator unchanged.
@@ -46,9 +46,8 @@ impl Simulation {
         let delay = if now < self.burst_until {
             self.rng.millis(5, 700)
         } else {
-            // A calm period (the delay) and the next burst are drawn together. For example, with a
-            // delay of 2 s and `burst_until` 5 s from now, the burst lasts 3 s. If the delay is the
-            // longer one, a single fault takes the place of the burst.
+            // The burst is over, so wait longer for the next fault. That fault begins a new burst,
+            // which lasts until `burst_until`. If that time has passed by then, there is no burst.
             self.burst_until = now + self.rng.millis(500, 8_000);
             self.rng.millis(500, 6_000)
         };
@@ -110,7 +109,8 @@ impl Simulation {
                 sim.net.borrow_mut().lose_all_bytes(process);
                 sim.kill(process);
             }),
-            // Addresses are chosen when the run begins, and clocks when a process starts.
+            // These two are not injected here: dead addresses are set up when the run begins, and
+            // clock skew when a process starts.
             Fault::DeadAddress | Fault::Skew => false,
         }
     }
@@ -141,6 +141,7 @@ impl Simulation {
         if processes.is_empty() { None } else { Some(self.rng.choose(&processes)) }
     }
 
+    /// Adds a fault to the run's coverage counters and trace.
     fn record_fault(&mut self, fault: Fault, line: impl FnOnce() -> String) {
         let mut net = self.net.borrow_mut();
         net.record_fault(fault);
@@ -150,8 +151,8 @@ impl Simulation {
 
 /// # Faults of one connection or process
 ///
-/// A fault that waits for a request, a reply or a dial counts towards the fault limit at once. But
-/// `record_fault` is called only when it takes effect.
+/// Some of these methods only arm a fault, which a later request, reply or dial triggers. An armed
+/// fault already counts towards the fault limit, but is recorded only when it is triggered.
 impl Simulation {
     fn cut_after_next_request(&mut self) -> bool {
         let Some(id) = self.random_connection() else { return false };
@@ -173,8 +174,8 @@ impl Simulation {
         true
     }
 
-    /// In half of the calls, tries a server stall first. That needs several servers, a run that
-    /// allows late writes, and no other server stall in progress.
+    /// Delays a connection's requests with either held traffic or a server stall, chosen at random.
+    /// Falls back to held traffic if the server cannot stall.
     fn hold_requests_or_stall_server(&mut self, id: u32) {
         let until = self.draw_end_of_hold();
         let has_stalled_server = self.rng.once_in(2) && self.try_begin_server_stall(id);
@@ -196,7 +197,7 @@ impl Simulation {
         if self.server_stall.is_some() {
             return false;
         }
-        // This counts as a fault even if the server cannot stall, for example as the only server.
+        // The attempt counts as a fault even if the stall cannot begin.
         self.on_random_connection(Fault::StallUp, |sim, id| _ = sim.try_begin_server_stall(id))
     }
 
@@ -254,7 +255,8 @@ impl Simulation {
 
     fn raise_latency(&mut self) {
         let longest = self.rng.millis(5, 400);
-        self.net.borrow_mut().conditions.latency = (longest / 4, longest);
+        let shortest = longest / 4;
+        self.net.borrow_mut().conditions.latency = (shortest, longest);
         self.net.borrow_mut().record_fault(Fault::SlowNetwork);
         self.restore_network_within_ms(10_000);
     }

@@ -153,8 +153,7 @@ impl Simulation {
     /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
         let faults_end_at = Instant::ORIGIN + self.config.trouble;
-        // Covers two phases: the event `EndAllFaults`, which `new` has scheduled, begins
-        // `Settling`.
+        // At `faults_end_at`, the scheduled event `EndAllFaults` moves the run to `Settling`.
         self.run_until(faults_end_at + RECOVERY_LIMIT)?;
         self.run_until_idle()?;
         let settled_at = self.now();
@@ -172,9 +171,9 @@ impl Simulation {
         let mut connected = self.connected_sessions();
         self.run_state.enter(Phase::Leaving);
         self.run_until(deadline)?;
-        // A delayed handshake on an abandoned connection may have moved the session. The server
-        // that then gets the close request breaks the connection instead, and the session lives
-        // until it expires.
+        // Exempt the sessions that could not be closed. If an old handshake reaches server A after
+        // the client has connected to B, the session moves to A. B then drops the connection
+        // instead of executing the close request, and the session lives until it expires.
         connected.retain(|(_, session)| !self.ensemble.has_moved(*session));
         sessions::check_closed(&connected, &self.net.borrow().checker.oracle)
     }
@@ -192,7 +191,7 @@ impl Simulation {
     }
 
     /// Advances the time by up to a second, until all clients are idle. This lets their periodic
-    /// background requests finish. A request that hangs is still there afterwards.
+    /// background requests finish. A request that hangs is left for `check_at_rest` to report.
     fn run_until_idle(&mut self) -> Result<(), Violation> {
         let check_interval = Duration::from_millis(5);
         let limit = self.now() + Duration::from_secs(1);
@@ -278,11 +277,12 @@ fn schedule_first_events(net: &mut Net, clients: usize, faults_end_at: Instant, 
     net.event_queue.add(faults_end_at, SimEvent::EndAllFaults);
 }
 
-/// Draws how fast connections and servers are. Without a limit, many frames arrive at once, which
-/// clients must handle too.
+/// Draws how fast connections and servers are. `None` means unlimited speed, which tests that
+/// clients can handle many frames arriving at once.
 fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
     // A separate generator, so that these draws do not affect the others of the run.
-    // Forking gives it other numbers than the main generator, which has the same seed.
+    // Unforked, it would repeat the main generator's numbers. Changing the number of forks would
+    // change the run of each seed.
     let rng = &mut Rng::new(seed).fork().fork();
     if is_load_test {
         Some(Capacity::slow(rng))
@@ -303,10 +303,11 @@ fn draw_ensemble(servers: usize, rng: &mut Rng) -> EnsembleOptions {
             ..server::Options::default()
         },
         lag: rng.millis(1, 20),
-        // Followers that are cut off answer pings for this long. It must be well below the
-        // safety margin with which clients treat their sessions as valid.
+        // A follower that has lost its leader still answers pings for this long, so its clients
+        // overestimate how long their sessions live. Keep this well below their safety margin.
         sync_limit: Duration::from_millis(300),
         election: rng.millis(50, 2_000),
+        // Half of all ensembles have no read-only mode.
         read_only: rng.choose(&[None, None, Some(ReadOnly::LocalSessions), Some(ReadOnly::NoSessions)]),
     }
 }

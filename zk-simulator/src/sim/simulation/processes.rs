@@ -22,17 +22,20 @@ use crate::sim::{
 /// How often tasks may be polled without time passing.
 const MAX_POLLS_PER_INSTANT: u32 = 200_000;
 
-/// In one of this many seeds, drivers get no clock, as in adapters that do not call
-/// [`set_clock`](zk_proto::client::Driver::set_clock).
-const WITHOUT_CLOCK_ONCE_IN: u64 = 7;
+/// Returns whether drivers can read the clock themselves. In every seventh seed they cannot, to
+/// cover adapters that do not call [`set_clock`](zk_proto::client::Driver::set_clock). Such a
+/// driver knows only the times that its event loop passes in.
+fn drivers_have_clock(seed: u64) -> bool {
+    seed % 7 != 6
+}
 
 pub(super) struct RunningProcess {
     pub(super) clock: Clock,
     pub(super) states: States,
     is_paused: bool,
     pub(super) started_at: Instant,
-    /// The start of the time limit for reconnecting. The checks keep resetting it while the client
-    /// is connected, or has a reason not to be, such as ongoing faults.
+    /// The last time at which the client was seen connected, or was not required to be (during
+    /// faults, for example). The time limit for reconnecting counts from here.
     pub(super) reconnect_timer_start: Instant,
     /// The randomly chosen session timeout.
     pub(super) timeout: Duration,
@@ -46,7 +49,7 @@ impl Simulation {
             polls += 1;
             if polls > MAX_POLLS_PER_INSTANT {
                 // "rest" names the violated check: every client must eventually become idle.
-                return Err(Violation::new("rest", format!("client P{process} is busy without end")));
+                return Err(Violation::new("rest", format!("client P{process} never becomes idle")));
             }
             self.after_poll(process)?;
             // Checks the workload's invariants against the oracle, which has the committed history.
@@ -86,8 +89,7 @@ impl Simulation {
         self.next_process += 1;
         let clock = self.draw_clock();
         let io = SimIo { net: self.net.clone(), process: number, clock };
-        // Any fixed remainder would do. The process's IO uses `clock` in either case.
-        let driver_has_clock = self.seed % WITHOUT_CLOCK_ONCE_IN != WITHOUT_CLOCK_ONCE_IN - 1;
+        let driver_has_clock = drivers_have_clock(self.seed);
         let process_rng = self.rng.fork();
         let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let process = Process {

@@ -30,15 +30,15 @@ impl Simulation {
             }
             FaultStep::EndLag(server) => {
                 self.ensemble.set_lag(server, HEALTHY_LAG);
-                self.count_servers_as_unreachable_until_now();
+                self.restart_reachability_timer();
             }
             FaultStep::ResumeProcess(process) => {
                 self.net.borrow_mut().trace_line(|| format!("P{process} goes on"));
                 self.resume(process);
             }
             FaultStep::BlackHoleToServer(id) => {
-                // The second stage of `delay_then_cut_off`, which has already delayed the replies.
-                // It starts to drop bytes, so it must not begin after the fault phase.
+                // This step makes a fault worse: a connection with delayed replies now loses its
+                // requests too. Skip it if the fault phase has ended since it was scheduled.
                 if !self.have_faults_ended {
                     self.net.borrow_mut().black_hole(id, Direction::ToServer);
                 }
@@ -49,9 +49,9 @@ impl Simulation {
         }
     }
 
-    /// The checks blame a client for a loss only if it could reach a server for long enough. This
-    /// restarts that period, so that the time spent under a fault such as lag does not count.
-    fn count_servers_as_unreachable_until_now(&mut self) {
+    /// The checks require a client to reconnect once a server has been reachable for long enough.
+    /// This restarts that timer, so that the time spent under a fault such as lag does not count.
+    fn restart_reachability_timer(&mut self) {
         self.net.borrow_mut().record_unreachable_for_all();
     }
 
@@ -70,9 +70,9 @@ impl Simulation {
         self.have_faults_ended = true;
         self.end_server_stall();
         self.net.borrow_mut().restore_network();
-        // `restore_network` leaves individual processes cut off. This ends those faults too.
+        // `restore_network` ends only network-wide faults. Also bring offline processes back.
         self.net.borrow_mut().conditions.restore();
-        self.count_servers_as_unreachable_until_now();
+        self.restart_reachability_timer();
         self.net.borrow_mut().reset_latencies();
         for server in 0..self.ensemble.len() {
             for step in [FaultStep::RestartServer(server), FaultStep::EndIsolation(server), FaultStep::EndLag(server)] {

@@ -19,7 +19,8 @@ use zk_proto::{
 use super::Simulation;
 use crate::sim::{Rng, faults::Refusal, net::SimEvent};
 
-/// Refusals end this long before the other faults, so that every server has applied their end.
+/// Refusals end at least this long before the other faults, so that every server has time to apply
+/// the transactions that remove quotas and restore ACLs.
 const END_MARGIN: Duration = Duration::from_secs(1);
 
 /// The sets of permissions that an operator may revoke; repeated ones are more likely. `ADMIN`
@@ -154,15 +155,15 @@ impl Simulation {
 
     /// Lets one server or all of them throttle requests.
     fn overload(&mut self, until: Instant, rng: &mut Rng) {
-        let one = rng.below(self.ensemble.len());
+        let server = rng.below(self.ensemble.len());
         let percent = rng.choose(&[5, 30, 30, 100]);
-        let servers = if rng.once_in(2) { one..one + 1 } else { 0..self.ensemble.len() };
+        let servers = if rng.once_in(2) { server..server + 1 } else { 0..self.ensemble.len() };
         self.net.borrow_mut().trace_line(|| format!("servers {servers:?} throttle {percent} % until {until:?}"));
         servers.for_each(|server| self.ensemble.overload(server, percent, until, rng.fork()));
     }
 
-    /// Sets a hard quota on a random tree, within 2 nodes or 20 bytes of the tree's present size,
-    /// so that writes soon hit it. Returns `None` if the draw finds no tree without a quota.
+    /// Sets a hard quota on a random tree, close to the tree's current size, so that writes soon
+    /// hit it. Returns `None` if it picks the root, or a tree that has a quota.
     fn set_quota(&mut self, rng: &mut Rng) -> Option<Restriction> {
         let chosen = self.choose_path(rng)?;
         // Quotas must not be nested, so they are only set on children of the root.
@@ -172,6 +173,7 @@ impl Simulation {
             return None;
         }
         let tree: Vec<_> = self.subtree_paths(top).iter().filter_map(|path| self.ensemble.node(path)).collect();
+        // The limit is the current usage, plus -2..2 nodes or -20..20 bytes.
         let limit = if rng.once_in(2) {
             format!("countHardLimit={}", (tree.len() + rng.below(4)).saturating_sub(2))
         } else {

@@ -4,7 +4,8 @@
 //! handshake. So a late write takes these steps:
 //!
 //! 1. A server stalls and holds back a client's write. The connection breaks.
-//! 2. A simulated load balancer sends the client to that server until it abandons a handshake.
+//! 2. A simulated load balancer sends the client back to that server, which holds back the new
+//!    handshake too. The client gives up waiting for it.
 //! 3. The client reconnects to another server, and finds that its write was not applied.
 //! 4. The stall ends. The old handshake moves the session back, so the leader accepts the write.
 
@@ -19,8 +20,8 @@ const STALLING_RUN_ONCE_IN: u64 = 4;
 /// In such a run, one in this many faults is chosen as usual.
 const OTHER_FAULT_ONCE_IN: usize = 5;
 
-/// Recipes allow 12 s for a late write to land. A stall is shorter, because a client's clock may
-/// run fast.
+/// Recipes assume that a late write commits within 12 s or never. A stall must end sooner, because
+/// they measure those 12 s on the client's clock, which may run fast.
 const LONGEST_STALL_MS: u64 = 11_000;
 
 /// The stall in progress. There is at most one at a time.
@@ -28,6 +29,7 @@ const LONGEST_STALL_MS: u64 = 11_000;
 pub(super) struct ServerStall {
     process: u32,
     server: usize,
+    /// Whether step 2 is complete.
     is_handshake_abandoned: bool,
 }
 
@@ -56,11 +58,11 @@ impl Simulation {
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
         self.server_stall = Some(ServerStall { process, server: endpoint.server, is_handshake_abandoned: false });
-        // Delay the cut, so that the client has a chance to send a write. The stall lasts at least
-        // 2 s longer, which leaves time for steps 2 and 3.
-        let cut_after = self.rng.millis(500, 3_000);
+        // Delay the reset, to give the client a chance to send a write. The stall lasts at least 2
+        // s longer, which leaves time for steps 2 and 3.
+        let reset_after = self.rng.millis(500, 3_000);
         let stall_duration = self.rng.millis(5_000, LONGEST_STALL_MS);
-        self.schedule(cut_after, SimEvent::FaultStep(FaultStep::ResetConnection(connection_id)));
+        self.schedule(reset_after, SimEvent::FaultStep(FaultStep::ResetConnection(connection_id)));
         self.schedule(stall_duration, SimEvent::FaultStep(FaultStep::EndServerStall));
         let until = self.now() + stall_duration;
         let mut net = self.net.borrow_mut();
@@ -79,12 +81,13 @@ impl Simulation {
             return dialled;
         }
         if !self.ensemble.holds_write(stall.server) {
-            // The client has sent no write during the stall, so end it. Otherwise the server could
-            // complete a handshake and then hold back a later write. That is not the sequence
-            // above, and recipes give no guarantee for it.
+            // Step 1 has failed: the client is redialling without having sent a write. End the
+            // stall, or the server could accept the new connection and hold back a write on that
+            // one. Recipes give no guarantee for that case.
             self.end_server_stall();
             return dialled;
         }
+        // Step 2 ends once the client has closed a connection whose handshake is held back.
         let abandoned_endpoint = self.net.borrow().last_abandoned.get(&process).copied();
         if abandoned_endpoint.is_some_and(|endpoint| self.ensemble.holds_handshake(endpoint)) {
             stall.is_handshake_abandoned = true;

@@ -25,6 +25,7 @@ impl Simulation {
 
     /// Passes the bytes that have arrived on a connection to its server.
     pub(super) fn arrive_at_server(&mut self, id: u32) {
+        // What arrives may be bytes, or only the client's close.
         let has_anything_arrived = self.net.borrow_mut().arrive_at_server(id);
         if !has_anything_arrived {
             return;
@@ -70,9 +71,9 @@ impl Simulation {
         while let Some(endpoint) = self.ensemble.poll_ready() {
             self.serve(endpoint);
         }
-        // The budget limits the size of each reply and transaction.
+        // `peaks` yields the largest reply and transaction of each server.
         if let Some(peaks) = self.ensemble.peaks().find(|peaks| !peaks.is_within(self.config.budget)) {
-            return Err(Violation::new("budget", format!("a server had to build too much at once: {peaks:?}")));
+            return Err(Violation::new("budget", format!("a reply or transaction exceeds the size budget: {peaks:?}")));
         }
         if self.is_load_test {
             self.check_load()?;
@@ -118,8 +119,8 @@ impl Simulation {
                 break;
             }
         }
-        // `wants_drop` asks to close without sending the remaining output. The simulation treats
-        // both alike, and picks the kind of close at random, because clients must handle either.
+        // A server asks to close either at once (`wants_drop`) or after its remaining output
+        // (`wants_close`). In both cases, pick FIN or RST at random, as clients must handle either.
         if self.ensemble.wants_drop(endpoint) || self.ensemble.wants_close(endpoint) {
             self.ensemble.handle_disconnected(endpoint);
             let close = if self.rng.once_in(4) { Close::Reset } else { Close::Fin };

@@ -16,20 +16,19 @@ use crate::sim::Rng;
 pub use node::NodeCaching;
 pub use tree::{ChildrenCaching, TreeCaching};
 
-/// Changes these nodes and what is below them until no more faults happen, or the client has ended.
+/// Changes `roots` and their descendants at random, until faults stop or the client has ended.
 ///
 /// Children get one of `names`, down to `depth` levels below the roots.
 pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], depth: usize) {
-    let mut number = 0;
+    let mut edit_count = 0;
     let edit_one_node = async || {
         let mut path = task.choose(roots).to_owned();
         for _ in 0..task.between(0, depth) {
             path = format!("{path}/{}", task.choose(names));
         }
         for _ in 0..task.between(1, 4) {
-            number += 1;
-            // `number` counts this task's edits.
-            let mut data = format!("{}.{number}", task.process_number()).into_bytes();
+            edit_count += 1;
+            let mut data = format!("{}.{edit_count}", task.process_number()).into_bytes();
             // Occasionally pad the data, by up to 1 MB.
             data.resize(data.len() + task.rng(Rng::rare_size), b' ');
             change(&task, &path, names, &data).await;

@@ -4,7 +4,8 @@
 //! committed at zxid 7, and the next view must not be older. The last view must be current.
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
-//! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
+//! both. The `oracle` is the ensemble's committed history. `count` records that a case has
+//! occurred, so that tests can check that each of the `counters` is reached.
 
 use std::cell::RefCell;
 
@@ -29,14 +30,17 @@ workload! {
         "created",
         "changed",
         "deleted",
+        // The node was deleted and recreated between two views.
         "made anew",
         "made anew with the same version",
         "stale",
         "not stale any more",
         "changed while stale",
+        // A call of `changed` was cancelled.
         "given up waiting",
         "dropped",
         "kept until the end",
+        // The cache ended because its client did.
         "over with its client",
     ],
 }
@@ -80,7 +84,7 @@ impl Script for NodeCaches {
             // `trouble` is the error of the cache's last read. `revision` is the node's `czxid` and
             // `mzxid`.
             let what = if view.is_stale || view.trouble.is_some() {
-                "does not trust its view"
+                "has a stale or failed view"
             } else if !view_matches(oracle.node(path), &view.node) {
                 "has a wrong view"
             } else if view.node.revision() != reported.node.revision() || reported.is_stale {
@@ -144,7 +148,7 @@ impl Worker<NodeCaches> {
                     *view = next;
                 }
                 Some(Err(error)) => {
-                    self.require(self.has_client_ended(), || format!("the cache ends before its client: {error}"));
+                    self.require(self.has_client_ended(), || format!("the cache ended before its client: {error}"));
                     self.count("over with its client");
                     break;
                 }
@@ -173,9 +177,11 @@ fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     let checked = task.oracle(|oracle| match &next.node {
         // A view must equal the committed node as of the view's own `mzxid`.
         NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
-            Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
+            Err(Violation::new("node cache", format!("the view of {path} matches no committed state: {next:?}")))
         }
-        NodeState::Unknown if view.is_initialized() => Err(Violation::new("node cache", "it forgets what it knew")),
+        NodeState::Unknown if view.is_initialized() => {
+            Err(Violation::new("node cache", "an initialized view became Unknown again"))
+        }
         NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
     });
     // Fails the run on `Err`.
@@ -184,7 +190,7 @@ fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
 }
 
 /// Checks that the node does not go back in time, and counts the kind of change for coverage. A
-/// node with another `czxid` was deleted and recreated, which is counted as "made anew".
+/// node with another `czxid` was deleted and recreated.
 fn check_order_and_count_changes(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {

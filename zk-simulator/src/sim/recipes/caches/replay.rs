@@ -61,7 +61,7 @@ impl Replay {
             }
             CacheEvent::Stale => {
                 let was_synced = std::mem::replace(&mut self.is_synced, false);
-                if was_synced { Ok(()) } else { Err("the cache became stale without being synced".to_owned()) }
+                if was_synced { Ok(()) } else { Err("Stale event while the cache was not synced".to_owned()) }
             }
             other => Err(format!("unknown event {other:?}")),
         }
@@ -76,12 +76,13 @@ impl Replay {
         }
         match self.nodes.insert(path.clone(), node) {
             None => Ok(()),
-            Some(old) => Err(format!("{path} is added, and there is {old:?}")),
+            Some(old) => Err(format!("Added event for {path}, which is already present as {old:?}")),
         }
     }
 
     /// Applies an `Updated` event. `old` must be the state that was last reported, and `node` a
-    /// later state of the same node. A recreated node has another `czxid`, and is no update.
+    /// later state of the same node. A recreated node, which has another `czxid`, must not be
+    /// reported as an update.
     fn update_node(
         &mut self,
         oracle: &Oracle,
@@ -93,7 +94,9 @@ impl Replay {
         let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
         match self.nodes.insert(path.clone(), node) {
             Some(reported) if *reported == *old && is_later => Ok(()),
-            reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
+            reported => {
+                Err(format!("Updated event for {path} is not newer than {old:?}, or should start from {reported:?}"))
+            }
         }
     }
 
@@ -106,14 +109,14 @@ impl Replay {
         }
         match self.nodes.remove(path) {
             Some(reported) if *reported == *node => Ok(()),
-            reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
+            reported => Err(format!("Removed event for {path} has {node:?}, expected {reported:?}")),
         }
     }
 
     /// Checks that a reported node existed.
     fn check_node(&self, oracle: &Oracle, path: &str, node: &CachedNode) -> Result<(), String> {
         let existed = oracle.node_at(path, node.stat.mzxid).is_some_and(|state| self.matches(state, node));
-        if existed { Ok(()) } else { Err(format!("{path} was never {node:?}")) }
+        if existed { Ok(()) } else { Err(format!("no committed state of {path} matches {node:?}")) }
     }
 
     /// Returns whether the cache's `node` equals the committed `state`.
@@ -127,7 +130,7 @@ impl Replay {
     fn check_synced(&self, oracle: &Oracle, zxid: Zxid) -> Result<(), String> {
         // A node may be missing if an ACL denied reading it or an ancestor. The cache reports an
         // error for it instead.
-        let may_be_refused = |path| {
+        let was_unreadable = |path| {
             let mut node_and_ancestors = path::ancestors(path).take_while(|node| level(self.root, node).is_some());
             // A node is *hidden* while an ACL denies reading it.
             node_and_ancestors.any(|node| oracle.was_hidden_since(node, zxid))
@@ -139,9 +142,9 @@ impl Replay {
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
             let is_same_node = at_sync.czxid == now.czxid;
-            if is_same_node && !is_reported && !may_be_refused(path) {
+            if is_same_node && !is_reported && !was_unreadable(path) {
                 return Err(format!(
-                    "it is as of {zxid}, when {path} was {at_sync:?}, but it has {:?}",
+                    "Synced at {zxid} requires {path} to be {at_sync:?} or newer, but events reported {:?}",
                     self.nodes.get(path)
                 ));
             }
@@ -186,7 +189,7 @@ impl Replay {
         if replayed.eq(view.iter().copied()) {
             return Ok(());
         }
-        let what = format!("events make {:?}, and the cache has {view:?}", self.nodes);
+        let what = format!("replaying the events gives {:?}, but the cache has {view:?}", self.nodes);
         Err(Violation::new("events", what))
     }
 }

@@ -37,8 +37,10 @@ workload! {
         "removed while stale",
         "synced",
         "stale",
+        // A wait for the next event was cancelled.
         "events given up",
         "compared with the snapshot",
+        // `synced` returned a view.
         "waited for everything",
         "settled",
         "not settled in time",
@@ -64,6 +66,7 @@ workload! {
         "events given up",
         "compared with the snapshot",
         "waited for everything",
+        // The cache used one recursive watch, or watches on each node.
         "watched by one",
         "watched by each",
         "dropped",
@@ -139,18 +142,19 @@ impl Cache {
         let (is_valid, view) = match self {
             Self::Children(cache) => {
                 let view = cache.snapshot();
-                let knows_parent = view.has_parent() == oracle.node(PARENT).is_some();
-                (!view.is_stale() && view.errors().next().is_none() && knows_parent, format!("{view:?}"))
+                let is_parent_flag_right = view.has_parent() == oracle.node(PARENT).is_some();
+                (!view.is_stale() && view.errors().next().is_none() && is_parent_flag_right, format!("{view:?}"))
             }
             Self::Tree(cache) => {
                 let view = cache.snapshot();
                 (!view.is_stale() && view.errors().is_empty(), format!("{view:?}"))
             }
         };
-        if is_valid { Ok(()) } else { Err(format!("the view is stale, has errors or a wrong parent: {view}")) }
+        if is_valid { Ok(()) } else { Err(format!("the view is stale, has errors, or has_parent() is wrong: {view}")) }
     }
 }
 
+/// What a task does next with its cache.
 enum Call<'a> {
     TakeEvent,
     TakeEventOrCancel,
@@ -279,13 +283,12 @@ impl Worker<Caches> {
     /// Waits for one event, and cancels the wait after `max_polls`. Breaks if the stream has ended.
     async fn take_event(&self, events: &mut CacheEvents, replay: &mut Replay, max_polls: usize) -> ControlFlow<()> {
         let next_event = cancel_after_polls(events.next(), max_polls);
-        // Three things can come instead of an event, each with its own `None`. In order: the faults
-        // have ended, the wait was cancelled, or the stream has ended.
-        let Some(wait_outcome) = until_phase(self, Phase::Settling, next_event).await else {
+        let Some(next_unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else {
+            // Faults and edits have stopped, so another event may never come.
             return ControlFlow::Continue(());
         };
-        let Some(next) = wait_outcome else {
-            // Only the wait was given up. A later call must still get the event.
+        let Some(next) = next_unless_cancelled else {
+            // The wait was cancelled. A later call must still get the event.
             self.count("events given up");
             return ControlFlow::Continue(());
         };
@@ -318,7 +321,7 @@ impl Worker<Caches> {
             }
         };
         self.count("waited for everything");
-        self.require(is_current, || "it waits for everything, and is stale".to_owned());
+        self.require(is_current, || "synced() returned a stale or uninitialized view".to_owned());
     }
 
     /// Waits until the children have not changed for a while. Other clients keep changing them, so

@@ -63,7 +63,7 @@ fn a_plain_create_with_large_data_replaces_create2_too() {
 }
 
 #[test]
-fn a_create_that_an_old_server_does_not_support_is_made_before_the_session_is_closed() {
+fn a_refused_create2_is_resent_as_create_before_the_session_closes() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.with_session(Session::close);

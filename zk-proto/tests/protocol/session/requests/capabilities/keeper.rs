@@ -7,9 +7,9 @@
 
 use crate::session::support::*;
 
-/// In the first byte of the feature flags: `addWatch` and `removeWatches`.
+/// The bit for `addWatch` and `removeWatches`, in the first byte of the feature flags.
 const WATCH_OPS: u8 = 1;
-/// In the second byte.
+/// The bit for `create2`, in the second byte.
 const CREATE2: u8 = 0x80;
 const ALL_FEATURES: &[u8] = &[0xFF, 0xFF];
 
@@ -54,10 +54,11 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
     pair.connect(&keeper_handshake());
     pair.take_request();
 
-    // The read stays unanswered. A ping is due after a quarter of the 30 s timeout.
+    // The read stays unanswered. A ping is due at 7.5 s, a quarter of the timeout.
     pair.advance(Duration::from_secs(10));
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
-    // After two thirds without any reply, the session gives up on the connection.
+    // At 20 s without any reply (two thirds of the timeout), the session gives up on the
+    // connection.
     pair.advance(Duration::from_secs(10));
 
     assert_eq!(pair.take_events(), ["Connected new", "Suspended(Silence)"]);
@@ -91,7 +92,7 @@ fn keeper_gets_only_operations_that_it_supports() {
 /// arrives as an event for `/a`. So the session itself refuses such a watch, whatever the flags
 /// say.
 #[test]
-fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
+fn recursive_watches_are_always_refused_on_keeper() {
     let mut pair = keeper_with_features(ALL_FEATURES);
 
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "r");
@@ -125,7 +126,8 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
         }
         assert_eq!(valid_until(&pair), initial_validity);
     }
-    assert_eq!(unanswered_pings, 3, "one in each third of the timeout");
+    // The loop's 1 s steps round the ping interval of 7.5 s up to 8 s.
+    assert_eq!(unanswered_pings, 3, "expected pings at 8, 16 and 24 s");
 
     // A write does extend the validity, by the 30 s that have passed since the handshake.
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
@@ -135,11 +137,11 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     // above, which is older than the write, so it adds nothing.
     pair.advance(Duration::from_secs(1));
     pair.answer_ping();
-    assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30), "that ping was sent earlier");
+    assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30), "an old ping must not count");
 }
 
 #[test]
-fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
+fn remove_watches_is_sent_only_if_keeper_supports_it() {
     for (flags, ops) in [(&[0][..], &[][..]), (&[WATCH_OPS], &[OpCode::RemoveWatches])] {
         let mut pair = keeper_with_features(flags);
         let watch = pair.watch(&GetData::new("/a"), 'a', "w");
@@ -154,7 +156,7 @@ fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
 /// ZooKeeper replies in order, but on Keeper the reply to a ping may overtake that to an earlier
 /// read. The session must not conclude that the reply to the read was lost.
 #[test]
-fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
+fn keeper_may_answer_pings_out_of_order_and_leave_a_close_unanswered() {
     let mut pair = keeper_with_features(&[]);
     let sent = pair.send_read("/a", 'a');
     pair.advance(Duration::from_secs(10));
@@ -165,7 +167,7 @@ fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     assert_eq!(pair.take_events(), ["a: Ok"]);
 
     pair.with_session(Session::close);
-    // `close` takes no time argument, so pass in the time as an event loop would.
+    // `close` sets an immediate timer. Fire it, as an event loop would.
     pair.run_timers();
     assert_eq!(pair.take_ops(), [OpCode::CloseSession]);
     // The server hangs up instead of replying. The session still ends as closed.

@@ -1,12 +1,14 @@
 //! How the session learns what a server supports, and what it remembers.
 //!
-//! A server closes the connection if it does not support an operation. So the session keeps other
-//! writes out of flight during the *first use* of a newer operation on a server. An *old* server
-//! here is one that lacks the operation: for example, `create2` needs ZooKeeper 3.5, and `whoAmI`
-//! needs 3.7.
+//! An *old* server is one that lacks an operation: for example, `create2` needs ZooKeeper 3.5, and
+//! `whoAmI` needs 3.7. It refuses the operation and closes the connection. Any other write in
+//! flight would then lose its reply, and fail with an unknown outcome.
 //!
-//! A write whose reply is lost has an unknown outcome, and must fail. Resendable reads need not
-//! wait, and neither do further uses of the same operation, which an old server cannot apply.
+//! So during the *first use* of such an operation on a server, the session keeps other writes out
+//! of flight. Two kinds of requests need not wait:
+//!
+//! * Resendable reads, because the session can send them again.
+//! * Further uses of the same operation, because an old server applies none of them.
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
@@ -126,7 +128,7 @@ fn first_uses_of_operations_from_different_releases_do_not_overlap() {
     pair.submit(&create, '1');
     pair.submit(&create, '2');
     pair.submit(&WhoAmI, 'w');
-    assert_eq!(pair.take_ops(), [OpCode::Create2, OpCode::Create2], "a server has both or neither");
+    assert_eq!(pair.take_ops(), [OpCode::Create2, OpCode::Create2], "only whoAmI should wait");
 }
 
 #[test]
@@ -230,13 +232,13 @@ fn capabilities_are_tracked_per_server() {
     assert_eq!(pair.wait_for_dial().host, old.host);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/c", b""), 'c');
-    assert_eq!(pair.take_ops(), [OpCode::Create], "the old one is still known");
+    assert_eq!(pair.take_ops(), [OpCode::Create], "the first server's refusal must be remembered");
 }
 
 /// A failed dial makes the session forget that the server has refused `create2`. Otherwise the
 /// session would keep sending `create` after an upgrade.
 #[test]
-fn a_server_that_was_down_may_be_a_newer_one() {
+fn create2_is_tried_again_after_the_server_was_down() {
     let mut pair = on_server_before_3_5();
     pair.disconnect();
     pair.connect_after_failed_dial();

@@ -43,6 +43,7 @@ fn a_multi_that_an_old_server_cannot_decode_is_resent_before_later_requests() {
     let again = pair.take_requests();
     assert_eq!(again[0].record::<MultiRequest>().entries[0].header.op, OpCode::Create);
     assert_eq!(again[1].path(), "/a");
+    // The multi has no `create2` any more, so a second error goes to the caller.
     pair.refuse(&again[0], ErrorCode::MarshallingError);
     assert_eq!(pair.take_events(), ["s: Ok", "m: Server(MarshallingError)"], "a second refusal is final");
     pair.submit(&Create2::new("/b", b""), 'c');
@@ -67,7 +68,7 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_decode_is_refused() {
 }
 
 #[test]
-fn an_undecodable_multi_of_old_operations_fails_and_says_nothing_about_the_server() {
+fn a_marshalling_error_for_a_multi_without_create2_does_not_disable_create2() {
     for resend in [false, true] {
         let ops = vec![Op::Check { path: "/a", version: Version::Any }];
         let mut pair = Pair::connected();

@@ -23,13 +23,12 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
     assert_eq!(pair.take_ops(), []);
 }
 
-/// The session drops its persistent watches on a server that lacks `setWatches2`. One-shot watches
-/// need only `setWatches`, so earlier refusals must not affect their replay.
+/// One-shot watches need only `setWatches`, which every server supports. So the session must still
+/// replay them after newer operations were refused.
 #[test]
 fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // The server refuses an operation of 3.7, and then one of 3.6, so it is too old for
-    // `setWatches2`. Each refusal ends the connection, and the session redials the same server.
+    // Refuse `whoAmI` (3.7), and then `addWatch` (3.6). Each refusal ends the connection.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
@@ -37,7 +36,7 @@ fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations()
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
 
-    // An ordinary disconnect lets the session move to the other server. It then sets a watch.
+    // Move to the other server, and set a one-shot watch there.
     pair.reconnect();
     pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
