@@ -1,20 +1,20 @@
 //! Decides whether a client moves to another server when the server list changes, and to which.
 //!
 //! After a change, the clients must be spread evenly again, without communicating, and with as few
-//! of them moving as possible. So each client makes a random choice, with odds that give the right
-//! result over all clients. This is the rule of ZooKeeper's own clients (ZOOKEEPER-1355). *Kept*
-//! servers are in both lists, and *added* ones only in the new list:
+//! of them moving as possible. So each client makes a random choice, with probabilities that give
+//! the right result over all clients. This is the rule of ZooKeeper's own clients (ZOOKEEPER-1355).
+//! *Kept* servers are in both lists, and *added* ones only in the new list:
 //!
 //! | from n to m servers | the client's server is kept | the client's server is removed |
 //! |---|---|---|
 //! | the list grows | moves to an added one with probability 1 − n/m | moves to an added one |
-//! | the list does not grow | stays | moves to a kept one with the odds below, or to an added one |
+//! | the list does not grow | stays | moves to a kept one with probability p, or to an added one |
 //!
-//! *Odds* are probabilities, from 0 to 1. With k kept servers, the odds of moving to a kept one are
-//! k(n − m) / (m(n − k)). That raises each kept server's share of the clients from 1/n to 1/m.
+//! With k kept servers, p = k(n − m) / (m(n − k)). That raises each kept server's share of the
+//! clients from 1/n to 1/m.
 //!
 //! For example, 9 servers become 6, of which 3 are kept. A client of a removed server then moves to
-//! a kept one with odds of 1/4.
+//! a kept one with probability 1/4.
 
 use alloc::vec::{self, Vec};
 
@@ -33,8 +33,8 @@ pub(super) struct ListSizes {
 pub(super) enum Decision {
     /// Stays with this server of the new list.
     Stay(usize),
-    /// Tries the added servers first with these odds, otherwise the kept ones.
-    Move { odds_of_added: f64 },
+    /// Tries the added servers first with this probability, otherwise the kept ones.
+    Move { probability_of_added: f64 },
 }
 
 impl ListSizes {
@@ -48,13 +48,13 @@ impl ListSizes {
         if has_grown {
             return match current {
                 Some(index) if rng.unit() < n / m => Decision::Stay(index),
-                _ => Decision::Move { odds_of_added: 1.0 },
+                _ => Decision::Move { probability_of_added: 1.0 },
             };
         }
         match current {
             Some(index) => Decision::Stay(index),
             // The client's own server was removed, so `k < n`, and the divisor is not 0.
-            None => Decision::Move { odds_of_added: 1.0 - k * (n - m) / (m * (n - k)) },
+            None => Decision::Move { probability_of_added: 1.0 - k * (n - m) / (m * (n - k)) },
         }
     }
 }
@@ -62,20 +62,20 @@ impl ListSizes {
 /// A move in progress, with the servers that it has not tried yet.
 #[derive(Clone, Debug)]
 pub(super) struct Migration {
-    odds_of_added: f64,
+    probability_of_added: f64,
     added: vec::IntoIter<usize>,
     kept: vec::IntoIter<usize>,
 }
 
 impl Migration {
     /// Starts a move to the servers with these indices.
-    pub(super) fn new(odds_of_added: f64, added: Vec<usize>, kept: Vec<usize>) -> Self {
-        Self { odds_of_added, added: added.into_iter(), kept: kept.into_iter() }
+    pub(super) fn new(probability_of_added: f64, added: Vec<usize>, kept: Vec<usize>) -> Self {
+        Self { probability_of_added, added: added.into_iter(), kept: kept.into_iter() }
     }
 
     /// Returns the next server to try, or `None` when all were tried.
     pub(super) fn next(&mut self, rng: &mut Rng) -> Option<usize> {
-        if rng.unit() < self.odds_of_added {
+        if rng.unit() < self.probability_of_added {
             self.added.next().or_else(|| self.kept.next())
         } else {
             self.kept.next().or_else(|| self.added.next())

@@ -78,7 +78,7 @@ impl Chroot {
     }
 
     /// Translates the path of a create, sequential or not, to the server's view.
-    pub(crate) fn to_created<'a>(&'a self, path: &'a str, is_sequential: bool) -> Cow<'a, str> {
+    pub(crate) fn to_server_for_create<'a>(&'a self, path: &'a str, is_sequential: bool) -> Cow<'a, str> {
         if is_sequential { self.to_server_sequential(path) } else { self.to_server(path) }
     }
 

@@ -104,7 +104,7 @@ impl BufferPool {
 
     /// Returns the size of the pool's buffer that `part` is a slice of, if there is one. That is
     /// how much memory `part` keeps alive.
-    pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
+    pub(crate) fn size_of_buffer_containing(&self, part: &[u8]) -> Option<usize> {
         let address = part.as_ptr().addr();
         let pooled =
             self.buffers.iter().map(|large| Extent { end: end_address(&large.buffer), total_bytes: large.total_bytes });

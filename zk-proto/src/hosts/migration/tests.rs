@@ -32,13 +32,13 @@ fn clients_of_removed_servers_fill_up_the_kept_ones_and_the_rest_go_to_added_one
         (ListSizes { old: 5, new: 4, kept: 2 }, 10.0 / 12.0),
     ];
 
-    for (sizes, odds_of_added) in table {
+    for (sizes, probability_of_added) in table {
         let ListSizes { old, new, kept } = sizes;
-        // The client's server was removed. The odds do not depend on the seed.
+        // The client's server was removed. The probability does not depend on the seed.
         let index_in_new_list = None;
         let decision = sizes.decide(index_in_new_list, &mut rng(10));
-        let Decision::Move { odds_of_added: odds } = decision else { panic!("{decision:?}") };
-        assert!((odds - odds_of_added).abs() < 1e-12, "{old} to {new}, {kept} kept: {odds}");
+        let Decision::Move { probability_of_added: actual } = decision else { panic!("{decision:?}") };
+        assert!((actual - probability_of_added).abs() < 1e-12, "{old} to {new}, {kept} kept: {actual}");
     }
 }
 

@@ -57,9 +57,9 @@ impl Rotation {
                 self.stay_with(index, old);
                 false
             }
-            Decision::Move { odds_of_added } => {
-                // With these odds, the client tries the added servers before the kept ones.
-                self.migration = Some(Box::new(Migration::new(odds_of_added, added, kept)));
+            Decision::Move { probability_of_added } => {
+                // With this probability, the client tries the added servers before the kept ones.
+                self.migration = Some(Box::new(Migration::new(probability_of_added, added, kept)));
                 true
             }
         }

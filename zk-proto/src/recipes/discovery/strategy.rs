@@ -9,7 +9,7 @@ use crate::Zxid;
 pub enum Strategy {
     /// A random instance, all with the same probability.
     Random,
-    /// One after the other, in the order of their ids.
+    /// One after the other, in the order of their nodes' names, which begin with their ids.
     #[default]
     RoundRobin,
     /// The same instance as long as it is registered, then a random one. An instance that has

@@ -149,7 +149,7 @@ impl DoubleBarrier {
         let name = (self.member_name)(new_node_guid(&self.client, session, &self.path));
         let spec = NodeSpec {
             parent: &self.path,
-            is_nested: false,
+            has_outer_container: false,
             prefix: &name,
             is_unique: true,
             data: &self.data,

@@ -17,7 +17,7 @@ use crate::{
 #[non_exhaustive]
 pub enum Leadership {
     /// The candidate is waiting in the election's queue, or is about to join it. It has not led
-    /// yet.
+    /// yet, or is retrying after a refusal.
     Standing,
     /// The candidate is the leader.
     Leading(Term),

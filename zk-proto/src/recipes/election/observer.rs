@@ -210,7 +210,7 @@ async fn watch(client: Background, contenders: ContenderQueue, publisher: Publis
 
 /// Reads and publishes the state again after each event, until the client has ended.
 async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Observed>) {
-    let mut backoff = Backoff::TASK;
+    let mut backoff = Backoff::SHORT;
     while wait_for_session(&contenders.client).await.is_ok() {
         let mut connection_count = contenders.client.connection_count();
         let error = match read_state(contenders).await {

@@ -44,7 +44,7 @@ pub(super) enum Action {
     /// The node is another client's: wait until it is gone.
     Wait,
     /// The node is another client's: fail.
-    Refuse,
+    Fail,
 }
 
 pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
@@ -72,7 +72,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
     match view.on_foreign {
         OnForeign::Wait => Action::Wait,
         OnForeign::Steal => Action::TakeOver,
-        OnForeign::Fail => Action::Refuse,
+        OnForeign::Fail => Action::Fail,
     }
 }
 

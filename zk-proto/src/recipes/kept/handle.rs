@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{
     KeptSpec,
-    reconciler::{self, is_permanent},
+    reconciler::{self, needs_intervention},
     status::{EndReason, KeptState, Presence, SharedStatus},
 };
 use crate::{
@@ -114,7 +114,7 @@ impl Kept {
     pub async fn established(&self) -> Result<Presence, Error> {
         let outcome = |status: &SharedStatus| match &status.state {
             KeptState::Present(presence) if presence.is_current => Some(Ok(presence.clone())),
-            KeptState::Failed(error) if is_permanent(error) => Some(Err(error.clone())),
+            KeptState::Failed(error) if needs_intervention(error) => Some(Err(error.clone())),
             KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent: Sent::No })),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };

@@ -121,8 +121,9 @@ impl<T> SharedMapView<T> {
         &self.0.errors
     }
 
-    /// Returns whether the view may be outdated: there is no connection, the client has not read
-    /// all nodes again since it reconnected, or the client may not read the root.
+    /// Returns whether the view may be outdated, for example because there is no connection, the
+    /// client has not read all nodes again since it reconnected, or the client may not read the
+    /// root.
     pub fn is_stale(&self) -> bool {
         self.0.is_stale
     }

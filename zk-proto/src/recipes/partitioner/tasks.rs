@@ -110,7 +110,7 @@ pub(super) async fn acquire_partition(client: Background, lock: Lock, partition:
 }
 
 async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, status: &SharedStatus) {
-    let mut backoff = Backoff::TASK;
+    let mut backoff = Backoff::SHORT;
     while status.until_assigned(partition).await.is_ok() {
         let acquired = first! {
             _ = status.until_unassigned(partition) => continue,

@@ -30,7 +30,7 @@ use crate::{
             parents::{ensure_container, with_parents},
             protected::OwnNode,
             retry::attempts::{RetryLoop, WriteAttempt},
-            session::{ErrorClass, exists_after_sync, is_refusal},
+            session::{ErrorClass, exists_after_sync, is_temporary_refusal},
             write_budget::WriteBudget,
         },
         update::evidence::PriorState,
@@ -161,7 +161,7 @@ impl<'a> Draft<'a> {
     /// Deletes the draft in the background if a write is too large, or was refused by an ACL, a
     /// quota or a read-only server.
     fn discard_if_refused(&self, error: &Error) {
-        if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
+        if is_temporary_refusal(error) || matches!(error, Error::TooLarge { .. }) {
             remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
         }
     }

@@ -112,7 +112,7 @@ impl Store {
         };
         if !expected.is_met_by(pointer.as_ref()) {
             // The server may lag, so read again, after a `sync` if the server can do one.
-            match retries.retry_step(|| Found::read_latest(client, &paths.current)).await? {
+            match retries.retry_step(|| Found::read_after_sync_if_possible(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),
                 None => return Ok(TIMED_OUT),

@@ -15,7 +15,7 @@ use crate::{
         support::{
             futures::first,
             retry::{attempts::RetryLoop, backoff::Backoff},
-            session::{is_refusal, wait_for_close, wait_if_retryable},
+            session::{is_temporary_refusal, wait_for_close, wait_if_retryable},
         },
         update::Found,
     },
@@ -31,9 +31,9 @@ impl Store {
     /// next publish prunes again.
     pub(super) async fn prune_in_background(&self) {
         // The slow back-off, because each attempt may send a request for each of many nodes.
-        let mut backoff = Backoff::TREE;
+        let mut backoff = Backoff::LONG;
         for retries_left in (0..=RETRIES).rev() {
-            let was_refused = self.prune().await.is_err_and(|error| is_refusal(&error));
+            let was_refused = self.prune().await.is_err_and(|error| is_temporary_refusal(&error));
             if !was_refused || retries_left == 0 {
                 return;
             }

@@ -290,8 +290,16 @@ impl Semaphore {
         let data = &*self.data;
         let acl = self.lock_queue.acl.as_deref();
         // Whether a missing parent of `leases_path` is created as a container.
-        let is_nested = self.lock_queue.is_nested;
-        let spec = NodeSpec { parent: &self.leases_path, is_nested, prefix: &prefix, is_unique: true, data, acl, mode };
+        let has_outer_container = self.lock_queue.has_outer_container;
+        let spec = NodeSpec {
+            parent: &self.leases_path,
+            has_outer_container,
+            prefix: &prefix,
+            is_unique: true,
+            data,
+            acl,
+            mode,
+        };
         protected::create(&self.lock_queue.client, session, &spec).await
     }
 

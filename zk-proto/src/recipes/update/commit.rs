@@ -29,7 +29,7 @@ use crate::{
             conditional::{self, ResendEffect},
         },
         retry::attempts::{RetryLoop, WriteAttempt},
-        session::is_refusal,
+        session::is_temporary_refusal,
     },
     record::{Acl, Stat},
     session::WriteKind,
@@ -123,7 +123,7 @@ impl Commit {
             // No usable reply has arrived. A `multi` that changes nothing can simply be run again.
             return Ok(if plan.is_read_only() { WriteAttempt::NotApplied } else { WriteAttempt::Unknown });
         }
-        if plan.is_read_only() && is_refusal(&error) {
+        if plan.is_read_only() && is_temporary_refusal(&error) {
             return self.check_by_reading(retries).await;
         }
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };

@@ -96,7 +96,7 @@ impl Update {
         Box::pin(async move {
             match mode {
                 ReadMode::Plain => Found::read(&self.client, &self.path).await,
-                ReadMode::Synced => Found::read_latest(&self.client, &self.path).await,
+                ReadMode::Synced => Found::read_after_sync_if_possible(&self.client, &self.path).await,
             }
         })
     }

@@ -74,7 +74,7 @@ impl CompareAndSet<'_> {
             Ok(Verdict::NotApplied) => Ok(WriteAttempt::NotApplied),
             Ok(Verdict::Unknown) => Ok(WriteAttempt::Unknown),
             // The marker is missing so far, but a stalled server may still deliver the write.
-            Ok(Verdict::MayLand(tracker)) => Ok(self.block_late_write(marker, tracker).await),
+            Ok(Verdict::MayArriveLate(tracker)) => Ok(self.block_late_write(marker, tracker).await),
             // `send_and_check` fails only if the write was certainly not applied.
             Err(error) => {
                 on_not_applied();

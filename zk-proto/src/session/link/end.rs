@@ -43,7 +43,7 @@ impl<T, W: Clone> Session<T, W> {
             self.fail_entry(entry, ended(sent));
         }
         // Calls of `confirm` wait for a ping's reply, and have no request of their own.
-        for tag in mem::take(&mut self.confirmations) {
+        for tag in mem::take(&mut self.confirm_waiters) {
             self.events.push_back(Event::Reply { tag, result: Err(ended(Sent::No)) });
         }
         for auth in &mut self.auths {

@@ -30,9 +30,9 @@ pub(in crate::session) enum ConfirmedBy {
     /// which leaves open whether the server can still reach its leader.
     SyncOrWrite,
     /// No reply counts: the server is read-only, and the quorum may expire the session without it.
-    NoReply,
+    Nothing,
     /// Any reply counts: the session exists only on this read-only server, so no leader expires it.
-    LocalReply,
+    AnyLocalReply,
 }
 
 /// The kind of request that a reply answers.
@@ -119,8 +119,8 @@ impl Contact {
                 has_reached_leader
             }
             ConfirmedBy::PingOrWrite => matches!(message, Message::Ping | Message::Write),
-            ConfirmedBy::NoReply => false,
-            ConfirmedBy::LocalReply => true,
+            ConfirmedBy::Nothing => false,
+            ConfirmedBy::AnyLocalReply => true,
         }
     }
 }

@@ -52,7 +52,7 @@ impl Liveness {
             // On ClickHouse Keeper, pings already reach the leader.
             ConfirmedBy::PingOrWrite => false,
             // A read-only server has no leader to ask.
-            ConfirmedBy::NoReply | ConfirmedBy::LocalReply => false,
+            ConfirmedBy::Nothing | ConfirmedBy::AnyLocalReply => false,
         };
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout_nanos / SYNCS_PER_TIMEOUT))
     }

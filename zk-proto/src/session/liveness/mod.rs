@@ -123,8 +123,8 @@ impl Liveness {
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
     pub(super) fn handle_handshake(&mut self, sent: Instant, confirmed_by: ConfirmedBy) {
-        // `NoReply` means that the server is read-only, and cannot confirm the session.
-        if confirmed_by != ConfirmedBy::NoReply {
+        // `Nothing` means that the server is read-only, and cannot confirm the session.
+        if confirmed_by != ConfirmedBy::Nothing {
             self.confirmed = self.confirmed.max(Some(sent));
         }
     }
@@ -218,9 +218,9 @@ impl Liveness {
             State::Connected(contact) => match contact.confirmed_by {
                 // A throttled `sync` causes the first state, and a read-only server the second.
                 ConfirmedBy::SyncOrWrite => Lapse::Throttled,
-                ConfirmedBy::NoReply => Lapse::ReadOnly,
+                ConfirmedBy::Nothing => Lapse::ReadOnly,
                 // Replies do count on this connection, so they must have come too late.
-                ConfirmedBy::AnyReply | ConfirmedBy::PingOrWrite | ConfirmedBy::LocalReply => Lapse::Late,
+                ConfirmedBy::AnyReply | ConfirmedBy::PingOrWrite | ConfirmedBy::AnyLocalReply => Lapse::Late,
             },
         }
     }

@@ -73,9 +73,9 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         Case { before: PingOrWrite, message: Ping, error: Ok, confirms: true, after: PingOrWrite },
         Case { before: PingOrWrite, message: Write, error: Ok, confirms: true, after: PingOrWrite },
         // A read-only server has no leader, so it cannot confirm an ordinary session.
-        Case { before: NoReply, message: Ping, error: Ok, confirms: false, after: NoReply },
+        Case { before: Nothing, message: Ping, error: Ok, confirms: false, after: Nothing },
         // A local session exists only on that server, so it needs no leader.
-        Case { before: LocalReply, message: Read, error: Ok, confirms: true, after: LocalReply },
+        Case { before: AnyLocalReply, message: Read, error: Ok, confirms: true, after: AnyLocalReply },
     ];
     for row @ Case { before, message, error, confirms, after } in table {
         let mut liveness = connected(before);
@@ -143,7 +143,7 @@ fn a_sync_is_due_only_for_a_holder_or_after_throttling() {
         // On ClickHouse Keeper, pings already reach the leader.
         Case { confirmed_by: ConfirmedBy::PingOrWrite, has_guards: true, sync_at: None },
         // A read-only server has no leader to ask.
-        Case { confirmed_by: ConfirmedBy::NoReply, has_guards: true, sync_at: None },
+        Case { confirmed_by: ConfirmedBy::Nothing, has_guards: true, sync_at: None },
     ];
     for row @ Case { confirmed_by, has_guards, sync_at } in table {
         let liveness = Liveness { has_guards, ..connected(confirmed_by) };
@@ -163,7 +163,7 @@ fn while_connected_the_reason_for_lost_guards_depends_on_the_confirmation_rule()
         (ConfirmedBy::PingOrWrite, Lapse::Late),
         // Even prompt replies to pings confirm nothing, so the server's state is the reason.
         (ConfirmedBy::SyncOrWrite, Lapse::Throttled),
-        (ConfirmedBy::NoReply, Lapse::ReadOnly),
+        (ConfirmedBy::Nothing, Lapse::ReadOnly),
     ];
     for (confirmed_by, lapse) in table {
         for has_guards in [false, true] {

@@ -65,7 +65,7 @@ pub(super) fn supporting_error(facts: &[Fact], lost: &LostLink, cause: &LossCaus
         return text_if_informative(latest.reason);
     }
     let disconnect_points_to_cause = matches!(cause, LossCause::ServerClosed { .. })
-        || points_to(cause, obstacle::of_connection(&lost.server, &lost.reason).obstacle, &lost.server);
+        || points_to(cause, obstacle::of_lost_connection(&lost.server, &lost.reason).obstacle, &lost.server);
     if disconnect_points_to_cause { text_if_informative(&lost.reason) } else { None }
 }
 

@@ -122,7 +122,7 @@ impl<T, W: Clone> Session<T, W> {
     #[cold]
     fn record_buffer_size(&self, body: &[u8], extras: &mut Option<Box<Extras>>) {
         let Phase::Ready(ready) = &self.phase else { return };
-        if let Some(bytes) = ready.buffer_pool.bytes_around(body) {
+        if let Some(bytes) = ready.buffer_pool.size_of_buffer_containing(body) {
             extras.get_or_insert_default().buffer_bytes = bytes;
         }
     }

@@ -37,7 +37,7 @@ impl<W: Clone> Registry<W> {
     pub(in crate::session) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let lookup = self.paths.locate(server_path);
         let Some(path) = lookup.key else { return (WireMode::AsRequested, lookup) };
-        (self.wire_mode_beside(self.current_and_requested_kinds(path), kind), lookup)
+        (self.wire_mode_given_kinds(self.current_and_requested_kinds(path), kind), lookup)
     }
 
     /// Returns the kinds of watches that the path has once all queued requests have succeeded.
@@ -57,7 +57,7 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
-    pub(super) fn wire_mode_beside(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
+    pub(super) fn wire_mode_given_kinds(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
         // A server before 3.6 will refuse the `addWatch` that is to set the carrier.
         if !can_carry(kinds, kind) || self.persistent_unsupported {
             return WireMode::AsRequested;

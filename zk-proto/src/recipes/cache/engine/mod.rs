@@ -103,7 +103,7 @@ pub(super) async fn run(client: Background, shared: Publisher<CacheState>, retry
         session: None,
         is_connected: false,
         connection_number: 0,
-        backoff: Backoff::TREE,
+        backoff: Backoff::LONG,
         retry_timer: None,
         retry_trigger,
         early_retry: None,

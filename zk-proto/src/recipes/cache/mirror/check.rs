@@ -51,7 +51,7 @@ impl Mirror {
         };
         // After a reconnect, a *resync* rereads the whole tree. Skip a child list that the latest
         // resync has yet to read.
-        let is_list_resynced = stored.list.checked_in_resync == self.pending_reads.resync_id();
+        let is_list_resynced = stored.list.listed_in_resync == self.pending_reads.resync_id();
         let is_list_outdated = is_list_resynced && !stored.list.is_current_for(stat);
 
         if is_list_outdated && self.scope.includes_children_of(path) {

@@ -32,7 +32,7 @@ enum ChildList {
 
 impl ChildList {
     fn of(stored: &StoredNode, is_new: bool, stat: &Stat, watch_mode: WatchMode, resync_id: u32) -> Self {
-        let is_list_resynced = stored.list.checked_in_resync == resync_id;
+        let is_list_resynced = stored.list.listed_in_resync == resync_id;
         let is_leaf = stat.num_children == 0;
         match watch_mode {
             WatchMode::Recursive if is_list_resynced => Self::HasRecursiveWatch,

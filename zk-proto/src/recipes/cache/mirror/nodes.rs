@@ -69,7 +69,7 @@ pub(super) struct ChildListState {
     /// Whether a watch will report the next change of the children.
     pub(super) is_watched: bool,
     /// The id of the last resync (a reread of the whole tree) in which the children were listed.
-    pub(super) checked_in_resync: u32,
+    pub(super) listed_in_resync: u32,
 }
 
 /// The `Stat` fields that change when a child is created or deleted. `pzxid` alone is not enough:
@@ -118,7 +118,7 @@ impl ChildListState {
         }
         self.is_listed = true;
         self.is_watched = true;
-        self.checked_in_resync = resync_id;
+        self.listed_in_resync = resync_id;
     }
 }
 

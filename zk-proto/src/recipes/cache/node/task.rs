@@ -62,7 +62,7 @@ struct Task {
     path: String,
     client: Background,
     is_connected: bool,
-    /// The delay before a failed read is retried: from 1 s to 64 s (`Backoff::TREE`).
+    /// The delay before a failed read is retried: from 1 s to 64 s (`Backoff::LONG`).
     backoff: Backoff,
     lost_reads: u32,
 }
@@ -75,7 +75,7 @@ pub(super) async fn run(
     retry_trigger: Arc<RetryTrigger>,
 ) {
     let mut task =
-        Task { retry_trigger, publisher, path, client, is_connected: false, backoff: Backoff::TREE, lost_reads: 0 };
+        Task { retry_trigger, publisher, path, client, is_connected: false, backoff: Backoff::LONG, lost_reads: 0 };
     // The first state is the current one. If the client is connected, that starts the first read.
     let mut states = task.client.states();
     let mut waiting = Waiting::Connection;

@@ -10,7 +10,7 @@
 //! | the session has ended | waits for a new one |
 //! | throttling | backs off |
 //! | a *refusal*: an ACL, a quota or a read-only server | reports it, and retries after a back-off or a watch event |
-//! | another permanent error, such as an ephemeral parent | reports it, and schedules no retry |
+//! | another error that needs intervention, such as an ephemeral parent | reports it, and schedules no retry |
 //! | any other error | reports it, and backs off |
 
 use super::{KeptState, Phase, Reconciler, StepContext, StepKind};
@@ -21,7 +21,7 @@ use crate::{
         kept::OnMissingParent,
         support::{
             retry::backoff::throttling_backoff,
-            session::{ErrorClass, is_refusal},
+            session::{ErrorClass, is_temporary_refusal},
         },
     },
 };
@@ -54,9 +54,9 @@ impl Reconciler {
     }
 
     fn handle_lost_reply(&mut self, step: StepKind, freshness: StatFreshness) {
-        if step == StepKind::Touch && freshness == StatFreshness::Stale {
-            // A touch only renews the node's TTL, so it is safe to resend without a check.
-            return self.start(StepContext::touch);
+        if step == StepKind::RenewTtl && freshness == StatFreshness::Stale {
+            // Renewing twice does no harm, so resend without a check.
+            return self.start(StepContext::renew_ttl);
         }
         // Only the node can show whether the request was applied.
         self.act_or_recheck(freshness);
@@ -68,8 +68,8 @@ impl Reconciler {
         }
         match (step, error.code()) {
             // The node has disappeared before its TTL was renewed.
-            (StepKind::Touch, Some(ErrorCode::NoNode)) => self.start_check(),
-            // `NoNode` is normally permanent. But here the parents were just created and have
+            (StepKind::RenewTtl, Some(ErrorCode::NoNode)) => self.start_check(),
+            // `NoNode` normally needs intervention. But here the parents were just created and have
             // vanished again, so a retry can succeed.
             (StepKind::Create, Some(ErrorCode::NoNode)) if self.spec.on_missing_parent == OnMissingParent::Create => {
                 self.fail_and_retry_later(error);
@@ -78,9 +78,9 @@ impl Reconciler {
             (StepKind::Read, Some(ErrorCode::NoAuth)) if self.overwrites_foreign_data() => {
                 self.overwrite_unreadable_node();
             }
-            // ACL and quota errors are permanent too, but are retried, so test for them first.
-            _ if is_refusal(error) => self.handle_refusal(error, step, freshness),
-            _ if is_permanent(error) => self.fail_without_retry_timer(error),
+            // ACL and quota errors match both tests. They are retried, so this one comes first.
+            _ if is_temporary_refusal(error) => self.handle_refusal(error, step, freshness),
+            _ if needs_intervention(error) => self.fail_without_retry_timer(error),
             _ => self.fail_and_retry_later(error),
         }
     }
@@ -154,7 +154,7 @@ impl Reconciler {
 
 /// Returns whether the error would recur until an operator steps in, for example by changing an
 /// ACL. `Kept::established` then fails instead of waiting.
-pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
+pub(in crate::recipes::kept) fn needs_intervention(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(
             error.code(),

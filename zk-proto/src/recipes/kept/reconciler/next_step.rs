@@ -67,7 +67,7 @@ impl Reconciler {
             (Action::TakeOver, Some(stat)) => self.repair_or_back_off(|reconciler| reconciler.start_take_over(stat)),
             // The parent was recreated, so its sequence numbers restarted, and another client got
             // this node's number. Get a new one.
-            (Action::Wait | Action::Refuse, _) if self.spec.mode == KeptMode::EphemeralSequential => {
+            (Action::Wait | Action::Fail, _) if self.spec.mode == KeptMode::EphemeralSequential => {
                 self.location = Location::NotCreated;
                 self.repair_or_back_off(Self::start_create);
             }
@@ -75,15 +75,15 @@ impl Reconciler {
                 self.publish(KeptState::Blocked { owner: stat.ephemeral_owner });
                 self.phase = Phase::Watching;
             }
-            (Action::Refuse, _) => self.fail_on_foreign_node(),
+            (Action::Fail, _) => self.fail_on_foreign_node(),
         }
     }
 
-    /// Renews (`touch`) a TTL node that has no renewal scheduled. For any other node, waits for the
-    /// next change.
+    /// Renews a TTL node that has no renewal scheduled. For any other node, waits for the next
+    /// change.
     fn renew_ttl_or_watch(&mut self) {
         let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.node.ttl_timer.is_none();
-        if needs_renewal { self.start(StepContext::touch) } else { self.phase = Phase::Watching }
+        if needs_renewal { self.start(StepContext::renew_ttl) } else { self.phase = Phase::Watching }
     }
 
     /// Replaces the node with one that this client creates.

@@ -21,7 +21,7 @@ use crate::{
     client::{Client, Error},
     code::{CreateMode, ErrorCode},
     path,
-    recipes::support::{cleanup::Removable, parents::ensure_path_as, session::exists_after_sync_once},
+    recipes::support::{cleanup::Removable, parents::ensure_path_with_mode, session::exists_after_sync_once},
     record::Acl,
     request::Create2,
 };
@@ -82,7 +82,7 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &De
         match error.code() {
             // The queue's node may have been deleted while it was empty.
             Some(ErrorCode::NoNode) => {
-                ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
+                ensure_path_with_mode(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
             }
             // The `auth` scheme is invalid for a consumer that has not authenticated, such as one
             // admitted by its IP address. Retry without those ACL entries.

@@ -34,7 +34,7 @@ use crate::{
         support::{
             guid::Guid,
             lost_write::{LateWriteTracker, with_late_write_tracker},
-            session::{is_refusal, wait_if_retryable_in_session},
+            session::{is_temporary_refusal, wait_if_retryable_in_session},
         },
     },
     record::Acl,
@@ -147,7 +147,7 @@ impl Store {
             Ok(was_applied) => was_applied,
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a
             // background task finds out later, and puts the entry back if it was deleted.
-            Err(error) if is_refusal(&error) => return Err(error),
+            Err(error) if is_temporary_refusal(&error) => return Err(error),
             // The session has ended, and the server has deleted any receipt with it. As in a plain
             // queue, the client can now only check whether the entry still exists.
             Err(_) => {

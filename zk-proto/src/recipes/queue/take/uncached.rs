@@ -47,7 +47,7 @@ impl Store {
     ) -> Result<Search<Option<Duration>>, Error> {
         let entries = self.name_format.parse_sorted(names);
         // If the queue has become long, later takes use a cached list.
-        self.list_cache.set_listed_length(entries.len(), self.start_list_above);
+        self.list_cache.set_listed_length(entries.len(), self.cache_list_above);
         let Some(first) = entries.first() else { return Ok(Search::NoneDue(None)) };
         let until_due = options.until_due(first);
         if !until_due.is_zero() {

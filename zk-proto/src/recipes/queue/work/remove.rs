@@ -66,7 +66,7 @@ impl WorkQueue {
             in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
         let entries = store.name_format.parse_sorted(names.iter().flat_map(Children::iter));
         // The length decides whether the next call caches the list.
-        store.list_cache.set_listed_length(entries.len(), store.start_list_above);
+        store.list_cache.set_listed_length(entries.len(), store.cache_list_above);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
         Ok((session, with_id.map(|entry| entry.name.into()).collect()))
     }

@@ -62,7 +62,7 @@ struct Backoffs {
 
 impl Backoffs {
     // A damaged release is read again in full, so it gets the longer back-off.
-    const INITIAL: Self = Self { refused: Backoff::TASK, damaged: Backoff::TREE };
+    const INITIAL: Self = Self { refused: Backoff::SHORT, damaged: Backoff::LONG };
 
     /// Retries need a timer, because no watch reports that a release has become readable.
     fn retry_timer(&mut self, client: &Background, outcome: &ReadOutcome) -> Option<Sleep> {

@@ -90,7 +90,7 @@ pub(crate) async fn with_late_write_tracker<S: IntoFuture, R: Future>(
 /// Sends a write once, and returns what is known about its effect.
 ///
 /// If the write gets no reply, `check` must read the nodes after a `sync`, and return what they
-/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write may be late.
+/// show. Its `NotApplied` becomes [`Verdict::MayArriveLate`] if the write may be late.
 ///
 /// The caller must then make the late copy harmless. For example, if the lost write creates a node,
 /// the caller can create that node first. The late copy then fails with `NodeExists`.
@@ -123,7 +123,7 @@ async fn check_if_unknown<T, C: Future<Output = Verdict<T>>>(
         Err(_) => {}
     }
     match check().await {
-        Verdict::NotApplied if tracker.may_be_late(client) => Ok(Verdict::MayLand(tracker)),
+        Verdict::NotApplied if tracker.may_be_late(client) => Ok(Verdict::MayArriveLate(tracker)),
         verdict => Ok(verdict),
     }
 }
@@ -137,7 +137,7 @@ pub(crate) enum Verdict<T = ()> {
     /// The write was not applied, and never will be.
     NotApplied,
     /// The write was not applied so far, but may land late. The caller has to handle that.
-    MayLand(LateWriteTracker),
+    MayArriveLate(LateWriteTracker),
     /// The nodes do not show whether the write was applied, or cannot be read.
     Unknown,
 }
@@ -148,7 +148,7 @@ impl<T> Verdict<T> {
         match self {
             Self::Applied(_) => WriteAttempt::Applied(applied),
             Self::NotApplied => WriteAttempt::NotApplied,
-            Self::MayLand(_) | Self::Unknown => WriteAttempt::Unknown,
+            Self::MayArriveLate(_) | Self::Unknown => WriteAttempt::Unknown,
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     recipes::support::{
         futures::BoxFuture,
         parent_acl,
-        session::{ErrorClass, is_refusal, wait_if_retryable},
+        session::{ErrorClass, is_temporary_refusal, wait_if_retryable},
     },
     record::Acl,
 };
@@ -95,7 +95,7 @@ async fn create_one(
                 mode = CreateMode::Persistent
             }
             // A server checks permissions first, so it may refuse even though the node exists.
-            Err(error) if is_refusal(&error) => match client.exists(path).resend().await {
+            Err(error) if is_temporary_refusal(&error) => match client.exists(path).resend().await {
                 Ok(Some(_)) => return Ok(()),
                 // The check was inconclusive, for example throttled, so start over.
                 Err(exists_error) if ErrorClass::of(&exists_error) != ErrorClass::Definite => {

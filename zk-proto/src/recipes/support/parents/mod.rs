@@ -73,7 +73,7 @@ pub(in crate::recipes) async fn ensure_container(
     path: &str,
     acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
-    ensure_path_as(client, path, acl, CreateMode::Container).await
+    ensure_path_with_mode(client, path, acl, CreateMode::Container).await
 }
 
 /// Creates both `path` and its parent as containers. For example, a semaphore at `/s` needs
@@ -93,7 +93,7 @@ pub(in crate::recipes) async fn ensure_ancestors_of(
     node: &str,
     acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
-    ensure_path_as(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
+    ensure_path_with_mode(client, path::parent(node).unwrap_or("/"), acl, client.ancestor_mode()).await
 }
 
 /// Creates `path` in the given mode, and all missing nodes above it. The recipe's `acl` covers
@@ -104,7 +104,7 @@ pub(in crate::recipes) async fn ensure_ancestors_of(
 ///
 /// The chroot and the nodes above it are always persistent, because other clients rely on them. So
 /// is every node on a server that does not support containers.
-pub(in crate::recipes) async fn ensure_path_as(
+pub(in crate::recipes) async fn ensure_path_with_mode(
     client: &Client,
     path: &str,
     acl: Option<&[Acl]>,

@@ -41,7 +41,7 @@ pub(crate) struct NodeSpec<'a> {
     pub(crate) parent: &'a str,
     /// Whether the node above `parent` belongs to the recipe too, and is also created as a
     /// container.
-    pub(crate) is_nested: bool,
+    pub(crate) has_outer_container: bool,
     /// The node's name, without the sequence number that the server may append.
     pub(crate) prefix: &'a str,
     /// Whether no other node has a name that begins with `prefix`.
@@ -90,7 +90,7 @@ pub(crate) async fn create_followed_by(
     let path = child(spec.parent, spec.prefix);
     // The guard comes first, so that a cancelled call leaves no node. It gets its path later.
     let mut guard = OwnNode::before_create(client, session, String::new(), spec.node_to_delete());
-    let container = UnusedContainer::new(client, spec.parent, spec.is_nested);
+    let container = UnusedContainer::new(client, spec.parent, spec.has_outer_container);
     let creator = Creator { client, session, spec, path: &path, container };
     if spec.is_unique {
         creator.create_unique(&mut guard, on_resend).await?;
@@ -164,7 +164,7 @@ impl Creator<'_> {
 
     async fn create_parent(&self) -> Result<(), Error> {
         self.container.mark_missing();
-        if self.spec.is_nested {
+        if self.spec.has_outer_container {
             ensure_nested_container(self.client, self.spec.parent, self.spec.acl).await
         } else {
             ensure_container(self.client, self.spec.parent, self.spec.acl).await

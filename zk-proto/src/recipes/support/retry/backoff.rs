@@ -26,9 +26,9 @@ impl Backoff {
     /// For the task that checks a lock holder's node. The lock is in doubt until a retry succeeds.
     pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
     /// For a task that repeats a few requests.
-    pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
+    pub(crate) const SHORT: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
     /// For a task that may repeat a request for each of many nodes.
-    pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
+    pub(crate) const LONG: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
     /// For a read that breaks the connection each time. Doubles five times, to 16 minutes.
     pub(crate) const DISCONNECTING_READ: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
 

@@ -88,9 +88,9 @@ impl<T, W: Clone> Session<T, W> {
             delay = time_left::cap_with_jitter(delay, self.config.close_wait() / ATTEMPTS_TO_CLOSE, &mut self.rng);
         }
         let round = if self.is_round_over(targets) {
-            Round::Over { took: self.now.saturating_since(self.round_began) }
+            Round::Finished { took: self.now.saturating_since(self.round_began) }
         } else {
-            Round::Open { targets }
+            Round::InProgress { targets }
         };
         // Without a session, nothing can expire.
         let Some(identity) = &self.identity else { return delay };

@@ -92,9 +92,9 @@ impl Accepted {
     pub(super) fn confirmation_rule(&self, identity: &Identity) -> ConfirmedBy {
         match self {
             // The quorum knows a resumable session, and can expire it without this server noticing.
-            Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::NoReply,
+            Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::Nothing,
             // Only this server knows the session, so no leader can expire it.
-            Self { read_only: true, .. } => ConfirmedBy::LocalReply,
+            Self { read_only: true, .. } => ConfirmedBy::AnyLocalReply,
             // A Keeper follower answers reads without telling its leader.
             Self { is_keeper_like: true, .. } => ConfirmedBy::PingOrWrite,
             Self { .. } => ConfirmedBy::AnyReply,

@@ -29,10 +29,10 @@ pub(in crate::session) fn attempt_timeout(timeout: Duration, servers: usize, is_
 pub(in crate::session) fn backoff(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
         // Within a round, the back-offs share a fixed total.
-        Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
+        Round::InProgress { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
         // Wait for the rest of the interval between rounds. If the round has used it up, still wait
         // briefly, so that clients do not all reconnect at once.
-        Round::Over { took } => {
+        Round::Finished { took } => {
             ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }
     };

@@ -45,9 +45,9 @@ pub(in crate::session) struct TimeLeft {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Round {
     /// Some of these servers or addresses were not dialled yet.
-    Open { targets: usize },
+    InProgress { targets: usize },
     /// All were dialled. The round took this long.
-    Over { took: Duration },
+    Finished { took: Duration },
 }
 
 impl TimeLeft {
@@ -89,10 +89,10 @@ impl TimeLeft {
         let round_interval = self.round_interval();
         let longest = match round {
             // The back-offs share a quarter of the interval, which leaves most of it for dials.
-            Round::Open { targets } => round_interval / 4 / divisor(targets),
+            Round::InProgress { targets } => round_interval / 4 / divisor(targets),
             // Wait for the rest of the interval. Even after a slow round, keep a short back-off,
             // whose jitter spreads the clients out.
-            Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
+            Round::Finished { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
         cap_with_jitter(ordinary, longest.max(SHORTEST_BACKOFF), rng)
     }

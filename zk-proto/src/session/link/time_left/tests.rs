@@ -58,7 +58,7 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
 /// After a round, the back-off is limited to the interval minus the time that the round took.
 #[test]
 fn the_next_round_starts_within_half_of_the_budget() {
-    let round_took = |millis| Round::Over { took: Duration::from_millis(millis) };
+    let round_took = |millis| Round::Finished { took: Duration::from_millis(millis) };
 
     // The interval is (13 - 1) / 2 = 6 s, so the ordinary back-off of 5 s is unchanged.
     assert_backoff(time_left(13_000), round_took(0), 5_000..=5_000);
@@ -76,14 +76,14 @@ fn the_next_round_starts_within_half_of_the_budget() {
 #[test]
 fn backoffs_within_a_round_share_a_quarter_of_the_interval() {
     // An interval of 2 s / 4 / 5 servers = 100 ms.
-    assert_backoff(time_left(5_000), Round::Open { targets: 5 }, 50..=100);
+    assert_backoff(time_left(5_000), Round::InProgress { targets: 5 }, 50..=100);
     // `SHORTEST_BACKOFF` (10 ms) keeps a long server list from causing a busy loop.
-    assert_backoff(time_left(0), Round::Open { targets: 1_000 }, 5..=10);
+    assert_backoff(time_left(0), Round::InProgress { targets: 1_000 }, 5..=10);
 }
 
 #[test]
 fn a_backoff_within_the_limit_is_unchanged() {
-    let round = Round::Over { took: Duration::ZERO };
+    let round = Round::Finished { took: Duration::ZERO };
     let backoff = |ordinary| time_left(0).backoff(ordinary, round, &mut Rng::new([1; 32]));
     // Even with no time left, a back-off may last `MIN_ROUND_INTERVAL`, which is 800 ms.
     for millis in [0, 7, 800] {
@@ -138,9 +138,9 @@ fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
             let mut rng = Rng::new([seed; 32]);
             let mut backoff = |round| after_expiry::backoff(TIMEOUT, Duration::from_secs(60), round, &mut rng);
             let mut took: Duration = (0..servers).map(attempt).sum();
-            took += (1..servers).map(|_| backoff(Round::Open { targets: servers })).sum::<Duration>();
+            took += (1..servers).map(|_| backoff(Round::InProgress { targets: servers })).sum::<Duration>();
 
-            let round_duration = took + backoff(Round::Over { took });
+            let round_duration = took + backoff(Round::Finished { took });
 
             // The attempts take up to 3/4 of the timeout. The back-offs between them add 1/20
             // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
@@ -159,7 +159,7 @@ fn a_takeover_limits_the_attempt_and_the_backoff() {
     let only = Candidate { is_silent: true, silent_servers: 1, servers: 1 };
     let taken_over = TimeLeft { is_taken_over: true, ..time_left(16_000) };
     let attempt = taken_over.attempt_timeout(only, FAST_CONNECT);
-    let round = Round::Over { took: attempt };
+    let round = Round::Finished { took: attempt };
 
     let backoff = taken_over.backoff(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
 

@@ -111,7 +111,7 @@ pub(super) fn of_failed_dial(
 
 /// Classifies the loss of an established connection like a failed handshake, because lookup, TCP
 /// and TLS have succeeded in both cases. The duration is ignored in that stage.
-pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> Classified {
+pub(super) fn of_lost_connection(server: &Server, reason: &DisconnectReason) -> Classified {
     of_failed_dial(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
 

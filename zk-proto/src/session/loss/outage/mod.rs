@@ -99,7 +99,7 @@ impl<'a> Outage<'a> {
         let lost = self.lost_link;
         let server = lost.server.clone();
         let silent = lost.at.saturating_since(lost.last_heard);
-        let Classified { obstacle, is_proven } = obstacle::of_connection(&server, &lost.reason);
+        let Classified { obstacle, is_proven } = obstacle::of_lost_connection(&server, &lost.reason);
         match obstacle {
             Obstacle::Slow(_) => self.blame_silence(server, silent),
             Obstacle::Closed => Verdict { cause: LossCause::ServerClosed { server }, is_certain: is_proven },

@@ -77,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
             // send (*replay*) its watches again after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
-            self.handle_throttled_replay(&entry);
+            self.handle_throttled_set_watches(&entry);
             return Ok(());
         }
 

@@ -112,7 +112,7 @@ impl<T> SendQueue<T> {
     /// That byte is a read's watch flag, or the mode of an `addWatch`. Before 3.9, a server keeps
     /// only the last watch mode set on a path. So if the session has just restored a persistent
     /// watch on `/a`, it must clear the watch flag of a queued `getData /a`.
-    pub(in crate::session) fn change_last_bytes(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
+    pub(in crate::session) fn rewrite_watch_flags(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
         let mut end = 0;
         for entry in &mut self.entries {
             end += entry.frame.buffered_len();

@@ -31,7 +31,7 @@ use crate::{
 
 /// How many writes with a receipt may be in flight. A server works on about as many requests at a
 /// time (`globalOutstandingLimit`).
-pub(in crate::session::requests) const RECEIPTS_IN_FLIGHT: usize = 1024;
+pub(in crate::session::requests) const MAX_RECEIPTS_IN_FLIGHT: usize = 1024;
 
 const ANY_VERSION: i32 = -1;
 
@@ -41,8 +41,8 @@ impl<T, W: Clone> Session<T, W> {
     /// During a burst, recipes make each transaction test the permission to delete its receipt.
     /// Otherwise all receipts would be created before the first delete fails with `NoAuth`.
     #[cfg(feature = "recipes")]
-    pub(crate) fn has_burst(&self) -> bool {
-        self.send_queue.len() > RECEIPTS_IN_FLIGHT
+    pub(crate) fn has_long_send_queue(&self) -> bool {
+        self.send_queue.len() > MAX_RECEIPTS_IN_FLIGHT
     }
 
     /// Handles the reply to a write of the kind [`WriteKind::WithReceipt`]. Call it only if the

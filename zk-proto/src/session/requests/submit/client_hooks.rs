@@ -12,7 +12,7 @@ use crate::session::{
 impl<T, W: Clone> Session<T, W> {
     /// Sets whether the send queue accepts requests although it is full. A lock's guard needs that
     /// to check its own node.
-    pub(crate) fn set_overfill(&mut self, may_overfill: bool) {
+    pub(crate) fn set_may_overfill(&mut self, may_overfill: bool) {
         self.may_overfill = may_overfill;
     }
 

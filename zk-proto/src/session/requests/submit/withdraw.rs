@@ -21,6 +21,7 @@ impl<T, W: Clone> Session<T, W> {
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
         let can_withdraw = match self.send_queue.get_mut(request) {
             Some(entry) => {
+                // A request that awaits a resend may have been applied already.
                 let is_queued_for_resend = entry.sent.is_some();
                 let is_internal = matches!(entry.owner, Owner::Session(_));
                 !is_queued_for_resend && !is_internal

@@ -31,7 +31,7 @@ impl<W: Clone> Registry<W> {
     pub(in crate::session) fn adapt_queued_watch_requests<T>(&mut self, send_queue: &mut SendQueue<T>) {
         // For each path, the persistent kinds that earlier requests in the queue will set.
         let mut queued_kinds = BTreeMap::new();
-        send_queue.change_last_bytes(|entry| {
+        send_queue.rewrite_watch_flags(|entry| {
             let id = entry.watch()?;
             let watch = self.slots.get(id)?;
             let path = watch.path;
@@ -41,7 +41,7 @@ impl<W: Clone> Registry<W> {
 
             // The request of a carried watch has already been patched.
             let patch =
-                if watch.carried { None } else { last_byte_for(self.wire_mode_beside(existing, kind), entry.op) };
+                if watch.carried { None } else { last_byte_for(self.wire_mode_given_kinds(existing, kind), entry.op) };
             if patch.is_some() {
                 self.change(id, path, |watch| watch.carried = true);
             }

@@ -33,7 +33,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Stores a throttled `setWatches` for a resend. It is either part of the replay, or sets a
     /// single one-shot watch.
     #[cold]
-    pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
+    pub(in crate::session) fn handle_throttled_set_watches(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =

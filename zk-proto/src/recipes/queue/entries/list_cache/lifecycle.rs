@@ -33,7 +33,7 @@ use crate::{
         support::{
             futures::{BoxFuture, first, join},
             recheck::next_check,
-            session::{ErrorClass, is_refusal, wait_for_close, wait_if_retryable_in_session},
+            session::{ErrorClass, is_temporary_refusal, wait_for_close, wait_if_retryable_in_session},
         },
     },
 };
@@ -67,7 +67,7 @@ impl Store {
 
     /// Uses half the threshold, so that a queue near it does not keep starting and dropping lists.
     fn is_worth_keeping(&self, entries: usize) -> bool {
-        entries > self.start_list_above / 2
+        entries > self.cache_list_above / 2
     }
 
     /// Watches and lists the queue, and keeps the list. Returns false if the queue cannot be
@@ -79,7 +79,7 @@ impl Store {
             }
             let Some(listing) = self.watch_recursively_and_list(session).await? else { return Ok(false) };
             let list = CachedList::new(self, session, listing);
-            self.list_cache.set_listed_length(list.entries.len(), self.start_list_above);
+            self.list_cache.set_listed_length(list.entries.len(), self.cache_list_above);
             if !self.is_worth_keeping(list.entries.len()) {
                 return Ok(false);
             }
@@ -101,11 +101,11 @@ impl Store {
                 }
                 // A queue without a node is empty.
                 (_, Err(Error::Server(ErrorCode::NoNode))) => {
-                    self.list_cache.set_listed_length(0, self.start_list_above);
+                    self.list_cache.set_listed_length(0, self.cache_list_above);
                     return Ok(None);
                 }
                 // A refusal, such as by an ACL, may be temporary. The next take tries again.
-                (Err(error), _) if is_refusal(&error) => return Ok(None),
+                (Err(error), _) if is_temporary_refusal(&error) => return Ok(None),
                 // Any other error that a retry cannot fix counts as a server without recursive
                 // watches. The client does not ask again in this session.
                 (Err(error @ Error::Server(_)), _) if ErrorClass::of(&error) == ErrorClass::Definite => {

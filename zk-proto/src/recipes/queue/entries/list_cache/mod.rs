@@ -25,7 +25,7 @@ use self::list::{CachedList, Freshness};
 use crate::{SessionId, recipes::support::wakers::Wakers, record::Stat};
 
 /// By default, the client caches the list of a queue with more entries than this.
-pub(crate) const DEFAULT_START_LIST_ABOVE: usize = 100;
+pub(crate) const DEFAULT_CACHE_LIST_ABOVE: usize = 100;
 
 /// The cached list of a queue's entries, if there is one. Clones of a queue share it.
 #[derive(Debug, Default)]
@@ -54,8 +54,8 @@ impl ListCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_listed_length(&self, entries: usize, start_list_above: usize) {
-        self.lock().was_long = entries > start_list_above;
+    pub(crate) fn set_listed_length(&self, entries: usize, cache_list_above: usize) {
+        self.lock().was_long = entries > cache_list_above;
     }
 
     /// Returns whether the next take in this session starts a cached list.

@@ -21,7 +21,7 @@ use crate::{
             futures::join,
             node_to_delete::NodeToDelete,
             orphans::new_node_guid,
-            parents::{ensure_path_as, with_parents},
+            parents::{ensure_path_with_mode, with_parents},
             protected::OwnNode,
             search::find_by_token,
         },
@@ -110,7 +110,8 @@ impl<'a> ClaimTarget<'a> {
         let client = &store.client;
         let session = *session;
         let mut guard = self.guard();
-        let create_parent = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
+        let create_parent =
+            || ensure_path_with_mode(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(create_parent, || self.try_create());
         // After a lost reply, `guard.create` calls `find` before it resends.
         let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(CreateOutcome::found)) };

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     client::Error,
     code::ErrorCode,
-    recipes::support::session::{ErrorClass, is_refusal, wait_if_retryable_in_session},
+    recipes::support::session::{ErrorClass, is_temporary_refusal, wait_if_retryable_in_session},
 };
 
 impl ClaimedItem<'_> {
@@ -52,7 +52,7 @@ impl ClaimedItem<'_> {
             Ok(true) => Ok(Settled::ClaimLost),
             // The item is `Gone` if the claim is still held. Otherwise the claim is lost.
             Ok(false) => self.explain_missing_item().await,
-            Err(error) if is_refusal(&error) => Err(error),
+            Err(error) if is_temporary_refusal(&error) => Err(error),
             // `entry_exists` retries across sessions, so another error normally means that the
             // client has ended, and its ephemeral claim with it.
             Err(_) => Ok(Settled::ClaimLost),

@@ -25,7 +25,7 @@ use crate::{
         support::{
             futures::BoxFuture,
             lost_write::with_late_write_tracker,
-            session::{ErrorClass, exists_after_sync, is_refusal},
+            session::{ErrorClass, exists_after_sync, is_temporary_refusal},
         },
     },
 };
@@ -156,7 +156,7 @@ impl ClaimedItem<'_> {
             // The node may be another worker's claim on the same item.
             Ok(Some(stat)) if self.claim.is_own_node(&stat) => ClaimState::Held,
             Ok(_) => ClaimState::Missing,
-            Err(error) if is_refusal(&error) => ClaimState::Refused(error),
+            Err(error) if is_temporary_refusal(&error) => ClaimState::Refused(error),
             Err(_) => ClaimState::SessionOver,
         }
     }
