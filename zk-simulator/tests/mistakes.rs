@@ -22,15 +22,17 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
 
 /// The group of bugs that depend on thread interleavings, so the simulator cannot find them.
 /// `.ci/nightly interleavings` does.
-const HANDOVERS: &str = "handovers";
+const THREAD_RACE_GROUP: &str = "handovers";
 
 /// The group of bugs that only make the client do extra work. They violate no invariant, so they
 /// are left to the cost table, the test that checks what each operation costs.
-const COSTS: &str = "costs";
+const EXTRA_COST_GROUP: &str = "costs";
 
-/// Bugs that the simulator need not catch, because an application rarely sees them. The client
-/// delivers everything from one socket read at once, so a caller that has the reply usually has the
-/// event too. The session's own tests find these bugs.
+/// Bugs that the simulator need not catch, because an application rarely sees them. The session's
+/// own tests find them.
+///
+/// Swapping a reply and a watch event is rarely visible, because the client delivers everything
+/// from one socket read at once. By the time the caller runs, it usually has both.
 const RARELY_VISIBLE: &[&str] = &["delivers a reply before an earlier watch event"];
 
 struct Outcome {
@@ -67,7 +69,9 @@ fn selected() -> Vec<(&'static str, &'static dyn Workload)> {
     for name in &named {
         assert!(MISTAKES.iter().any(|(listed, _)| listed == name), "no mistakes are listed for a workload {name}");
     }
-    let is_selected = |name: &str| ![HANDOVERS, COSTS].contains(&name) && (named.is_empty() || named.contains(&name));
+    let is_selected = |name: &str| {
+        ![THREAD_RACE_GROUP, EXTRA_COST_GROUP].contains(&name) && (named.is_empty() || named.contains(&name))
+    };
     let of_workload = |(name, mistakes): &(&str, &'static [&'static str])| {
         let workload = workload(name).unwrap_or_else(|| panic!("no workload is called {name}"));
         mistakes.iter().map(move |mistake| (*mistake, workload))
@@ -109,8 +113,8 @@ fn the_simulator_finds_every_mistake() {
 
     let missed = outcomes.iter().filter(|outcome| !outcome.is_as_expected());
     let missed: Vec<&str> = missed.map(|outcome| outcome.mistake).collect();
-    assert!(!outcomes.is_empty(), "there are mistakes to try");
-    assert!(missed.is_empty(), "not as expected within {SEEDS} seeds: {missed:?}");
+    assert!(!outcomes.is_empty(), "no injected bugs were selected");
+    assert!(missed.is_empty(), "bugs not executed or not caught within {SEEDS} seeds: {missed:?}");
 }
 
 /// `.ci/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a digest

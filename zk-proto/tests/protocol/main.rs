@@ -7,13 +7,14 @@ mod session;
 mod session_random;
 #[cfg(feature = "storage")]
 mod storage;
-// By path, because it is next to its data, which other crates' tests share.
+// Key stores and certificates. The module lives beside its data, which other crates' tests share.
 #[path = "../data/stores/mod.rs"]
 mod stores;
 mod vectors;
 mod wire;
 
-// The fuzz checks expect this module in the crate root.
+// `fuzz_seeds` includes code from `fuzz/checks`, which refers to `crate::model`.
 use session_random::model;
-// The mutation tests build the tests of the session without zk-testing, and supply this module.
+// Tests import this as `crate::size`, so that the mutation tests in `.ci/nightly` can build them
+// without zk-testing, with a local `size` module instead.
 use zk_testing::size;

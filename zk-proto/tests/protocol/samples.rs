@@ -15,7 +15,7 @@ const FRAMES: &str = include_str!("../data/vectors/frames.json");
 /// A captured record.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
-    /// The vector that contains it.
+    /// The name of the test vector that contains the record.
     pub(crate) vector: String,
     pub(crate) record: &'static RecordType,
     /// The bytes of the record alone.

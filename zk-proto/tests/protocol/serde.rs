@@ -33,7 +33,7 @@ fn ids_are_numbers_and_permissions_are_letters() {
 }
 
 #[test]
-fn a_stat_has_the_names_of_its_fields() {
+fn a_stat_is_an_object_with_its_rust_field_names() {
     let stat = Stat { czxid: Zxid(7), version: 3, ephemeral_owner: SessionId(9), data_length: 5, ..Stat::default() };
     let value = json!({
         "czxid": 7, "mzxid": 0, "ctime": 0, "mtime": 0, "version": 3, "cversion": 0, "aversion": 0,
@@ -43,7 +43,7 @@ fn a_stat_has_the_names_of_its_fields() {
 }
 
 #[test]
-fn servers_are_as_in_a_connect_string() {
+fn servers_use_the_connect_string_syntax() {
     let connect: ConnectString = "zk1:2181,[::1]:2182/app".parse().unwrap();
     let read: ConnectString = from_value(json!("zk1:2181,[::1]:2182/app")).unwrap();
     assert_eq!(read.to_string(), connect.to_string());
@@ -79,7 +79,7 @@ fn bad_credentials_are_not_shown_by_the_error() {
 }
 
 #[test]
-fn credentials_are_read_and_never_shown() {
+fn deserialized_credentials_hide_the_secret_in_debug_output() {
     let auth: AuthInfo = from_value(json!({ "scheme": "digest", "secret": "bob:swordfish" })).unwrap();
     assert_eq!(auth, AuthInfo::digest("bob", "swordfish"));
     assert!(!format!("{auth:?}").contains("swordfish"));

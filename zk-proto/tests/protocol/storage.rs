@@ -68,7 +68,7 @@ fn ephemeral_nodes_are_deleted_with_their_session_whether_or_not_the_log_lists_t
 }
 
 #[test]
-fn refused_requests_change_nothing_and_say_why() {
+fn a_refused_request_is_logged_with_its_error_and_changes_nothing() {
     for release in [V3_4, V3_9] {
         let mut tree = Tree::fresh(Scope::All);
         let mut refused = Vec::new();
@@ -102,8 +102,8 @@ fn a_snapshot_and_the_logs_after_it_give_the_same_as_all_logs() {
         let nodes = |tree: &Tree| -> Vec<_> {
             // Compare only the nodes that clients created. The server creates `/zookeeper` itself,
             // without a transaction.
-            let own = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
-            own.map(|(path, node)| (path.to_string(), node.clone())).collect()
+            let client_nodes = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
+            client_nodes.map(|(path, node)| (path.to_string(), node.clone())).collect()
         };
         assert_eq!(nodes(&tree), nodes(&whole), "{release}");
         let acl = tree.get("/config/größe").unwrap().acl.clone().unwrap();
@@ -132,11 +132,12 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
     }
 }
 
-/// The follower was down while a multi (`create /seven7`, `delete /missing`) was refused. On
-/// catching up, it logged the create with the type `Error` but its original bytes. The decoder must
-/// not read these bytes as an error code.
+/// The follower was down while a multi (`create /seven7`, `delete /missing`) was refused. When the
+/// follower caught up, it logged the first operation with the type `Error`, but with the body of a
+/// create. The decoder must not read that body as an error code. The real error is the `NoNode` of
+/// the delete.
 #[test]
-fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
+fn the_error_of_a_failed_multi_is_decoded_from_a_followers_log() {
     let errors: Vec<_> = records(FOLLOWER).iter().filter_map(LogRecord::error).collect();
 
     assert_eq!(errors, [ErrorCode::NoNode]);
@@ -145,25 +146,25 @@ fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
 /// A server keeps applying transactions while it writes a snapshot, so each node in it may be from
 /// a different time. Replaying the log over such a *fuzzy* snapshot must still give the final tree.
 #[test]
-fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
+fn replaying_the_log_over_any_fuzzy_snapshot_gives_the_final_tree() {
     let records = records(FOLLOWER);
     let states = tree_states(&records);
     let expected: Vec<_> = states.last().unwrap().nodes().collect();
 
-    // The replay begins at `name_index`, the transaction in the snapshot's file name. The server
-    // copies the first node at `start_index`, which may be later.
-    for name_index in 0..records.len() {
-        for start_index in name_index..states.len() {
+    // `replay_start` stands for the zxid in the snapshot's file name. The server may apply more
+    // transactions before it copies the first node, at `copy_start`. Both are indexes of `states`.
+    for replay_start in 0..records.len() {
+        for copy_start in replay_start..states.len() {
             for txns_per_node in 0..5 {
                 let mut tree = Tree::of_snapshot(Scope::All);
-                let mut now = start_index;
+                let mut now = copy_start;
                 write_fuzzy_snapshot(&states, &mut now, txns_per_node, "/", &mut tree);
-                records[name_index..].iter().for_each(|record| _ = tree.apply(record));
+                records[replay_start..].iter().for_each(|record| _ = tree.apply(record));
 
                 assert_eq!(
                     tree.nodes().collect::<Vec<_>>(),
                     expected,
-                    "named {name_index}, begun {start_index}, step {txns_per_node}"
+                    "replay from {replay_start}, copy from {copy_start}, {txns_per_node} transactions per node"
                 );
             }
         }
@@ -189,7 +190,7 @@ fn digests_are_those_of_the_server() {
 }
 
 /// If earlier logs are missing, a node's first change must report its previous state as unknown,
-/// not as absent. The next change knows the data that the first has written.
+/// not as absent. The second change must report the data that the first has written.
 #[test]
 fn a_node_is_unknown_before_its_first_logged_change() {
     let records = records(V3_9);
@@ -234,20 +235,20 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
             // All records that end before the changed byte must still be decoded.
             let intact = items.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
             let before = boundaries[1..].iter().filter(|end| **end <= at).count();
-            assert!(intact >= before, "byte {at} of {release}: {intact} records of {before}");
+            assert!(intact >= before, "byte {at} of {release}: only {intact} of {before} earlier records are intact");
         }
     }
 }
 
 /// Cuts a log at every length. The records before the cut must be unchanged, and the decoder must
-/// report `Truncated` unless the rest looks like a complete, shorter log.
+/// report `Truncated` unless the remaining file looks like a complete, shorter log.
 #[test]
-fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
+fn a_truncated_log_is_reported_unless_it_looks_like_a_shorter_log() {
     let whole = read_file(V3_9, "log.1");
     let (expected, _) = decode_log(&whole);
     let boundaries = record_offsets(&whole);
-    // A cut is undetectable if only zeros follow the last whole record: a record begins with zeros,
-    // and so does the padding at the end of a log.
+    // A cut is undetectable if only zeros follow the last whole record: the zeros at the start of a
+    // record's checksum look like the padding at the end of a log.
     let is_undetectable = |len: usize| {
         let last = boundaries.iter().rfind(|boundary| **boundary <= len);
         last.is_some_and(|last| whole[*last..len].iter().all(|byte| *byte == 0))
@@ -288,9 +289,9 @@ fn a_half_written_record_is_reported_as_damaged() {
 
         assert_eq!(outcome, Ok(()), "{written}");
         let Some(LogItem::Damaged(StorageError { kind, .. })) = items.last() else { panic!("{written}: {items:?}") };
-        // Each record still yields an item, and there is one more boundary than records. The last
-        // record lacks the byte that marks its end.
-        assert_eq!((items.len(), kind), (boundaries.len() - 1, &StorageErrorKind::EndMark));
+        // Each record still yields an item. The last record lacks the byte that marks its end.
+        let record_count = boundaries.len() - 1;
+        assert_eq!((items.len(), kind), (record_count, &StorageErrorKind::EndMark));
     }
 }
 

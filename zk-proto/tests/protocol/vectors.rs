@@ -45,7 +45,13 @@ fn every_flipped_byte_of_every_vector_is_found() {
             let byte = u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
             let mut flipped = vector.clone();
             flipped["hex"] = format!("{}{:02x}{}", &digits[..at], !byte, &digits[at + 2..]).into();
-            assert!(failure(&flipped).is_some(), "{}: byte {} may be {:02x}", vector["name"], at / 2, !byte);
+            assert!(
+                failure(&flipped).is_some(),
+                "{}: still passes with byte {} changed to {:02x}",
+                vector["name"],
+                at / 2,
+                !byte
+            );
         }
     }
 }
@@ -115,7 +121,7 @@ fn a_wrong_length_is_located() {
 }
 
 #[test]
-fn bytes_after_a_record_must_be_described() {
+fn trailing_bytes_must_be_listed_in_the_rest_field() {
     let mut vector = vector_named("ping_request");
     vector["hex"] = "0000000afffffffe0000000b0102".into();
     vector["fields"]["len"] = 10.into();
@@ -127,7 +133,7 @@ fn bytes_after_a_record_must_be_described() {
 }
 
 #[test]
-fn a_connect_message_must_name_its_own_form() {
+fn a_connect_vector_fails_if_its_record_type_disagrees_about_the_read_only_flag() {
     // The `Pre34` forms lack the final `readOnly` flag, which ZooKeeper 3.4 added.
     for (name, other) in [
         ("connect_new_request", "ConnectRequestPre34"),
@@ -226,29 +232,32 @@ fn other_files_than_vectors_are_ignored() {
 }
 
 /// A string on the wire can hold any bytes, but a vector describes it as a JSON string. The checker
-/// must accept every JSON notation of the right text. For invalid UTF-8, it must accept the
-/// different texts that decoders produce. `reads_as(hex, json)` returns whether it accepts a pair.
+/// must accept every JSON notation of the right text. Decoders replace invalid UTF-8 in different
+/// ways, and the checker must accept each of their results.
 #[test]
-fn strings_may_be_of_any_bytes_and_in_any_notation() {
-    assert!(reads_as("2f", r#""\/""#));
-    assert!(reads_as("2F", r#""\u002f""#));
-    assert!(!reads_as("2f", r#""\\/""#));
-    assert!(reads_as("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
+fn an_expected_string_may_use_any_json_escapes_and_describe_invalid_utf8() {
+    // The arguments are the wire bytes in hex, and the JSON string. The byte 2f is `/`.
+    assert!(accepts_string("2f", r#""\/""#));
+    assert!(accepts_string("2F", r#""\u002f""#));
+    assert!(!accepts_string("2f", r#""\\/""#));
+    // These bytes are the six ASCII characters `\ud83d`.
+    assert!(accepts_string("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
     // The same emoji in UTF-8, and as two separately encoded surrogates.
-    for readable in ["f09f9880", "eda0bdedb880"] {
-        assert!(reads_as(readable, "\"😀\""));
-        assert!(reads_as(readable, r#""\ud83d\uDE00""#));
-        assert!(!reads_as(readable, "\"😁\""));
-        assert!(!reads_as(readable, r#""""#));
+    for emoji_hex in ["f09f9880", "eda0bdedb880"] {
+        assert!(accepts_string(emoji_hex, "\"😀\""));
+        assert!(accepts_string(emoji_hex, r#""\ud83d\uDE00""#));
+        assert!(!accepts_string(emoji_hex, "\"😁\""));
+        assert!(!accepts_string(emoji_hex, r#""""#));
     }
-    assert!(!reads_as("f09f9880", r#""\ufffd""#), "UTF-8 has one reading only");
-    // Half of a surrogate pair, as decoders with and without support for surrogates read it.
-    for reading in [r#""a\ufffd/""#, r#""a\ufffd\ufffd\ufffd/""#, r#""a\ud83d/""#, r#""a\udced\udca0\udcbd/""#] {
-        assert!(reads_as("61eda0bd2f", reading), "{reading}");
+    assert!(!accepts_string("f09f9880", r#""\ufffd""#), "valid UTF-8 must not match a replacement character");
+    // The bytes are `a`, a lone surrogate (ed a0 bd), and `/`. A decoder may replace the surrogate
+    // as a whole, replace each of its bytes, keep it, or escape each of its bytes.
+    for decoded in [r#""a\ufffd/""#, r#""a\ufffd\ufffd\ufffd/""#, r#""a\ud83d/""#, r#""a\udced\udca0\udcbd/""#] {
+        assert!(accepts_string("61eda0bd2f", decoded), "{decoded}");
     }
-    // But a reading may neither omit the invalid bytes nor change the valid ones.
-    assert!(!reads_as("61eda0bd2f", r#""a/""#));
-    assert!(!reads_as("61eda0bd2f", r#""b\ufffd/""#));
+    // But the JSON string may neither omit the invalid bytes nor change the valid ones.
+    assert!(!accepts_string("61eda0bd2f", r#""a/""#));
+    assert!(!accepts_string("61eda0bd2f", r#""b\ufffd/""#));
 }
 
 #[test]
@@ -315,10 +324,10 @@ fn a_folder_is_searched_recursively_and_failures_name_the_file() {
     fs::create_dir_all(&deep).unwrap();
     assert_eq!(check_folder(&folder).passed, 0);
 
-    let mut wrong = vector_named("ping_request");
-    fs::write(deep.join("right.json"), wrong.to_string()).unwrap();
-    wrong["fields"]["header"]["xid"] = 7.into();
-    fs::write(deep.join("wrong.JSON"), wrong.to_string()).unwrap();
+    let mut ping = vector_named("ping_request");
+    fs::write(deep.join("right.json"), ping.to_string()).unwrap();
+    ping["fields"]["header"]["xid"] = 7.into();
+    fs::write(deep.join("wrong.JSON"), ping.to_string()).unwrap();
     fs::write(folder.join("schema.json"), "{}").unwrap();
     fs::write(folder.join("broken.json"), "{").unwrap();
     fs::write(folder.join("broken.txt"), "{").unwrap();
@@ -336,7 +345,7 @@ fn a_folder_is_searched_recursively_and_failures_name_the_file() {
 }
 
 /// Returns whether the checker accepts the JSON string `text` for a path with the bytes `hex`.
-fn reads_as(hex: &str, text: &str) -> bool {
+fn accepts_string(hex: &str, text: &str) -> bool {
     let path_len = hex.len() / 2;
     let frame_len = path_len + 4;
     let vector = format!(
@@ -348,9 +357,14 @@ fn reads_as(hex: &str, text: &str) -> bool {
 
 /// Asserts that the vector fails, and that the message names the position.
 fn assert_fails_at(vector: &Json, pointer: &str) {
-    let failure = failure(vector).unwrap_or_else(|| panic!("{}: {pointer} may be anything", vector["name"]));
+    let failure =
+        failure(vector).unwrap_or_else(|| panic!("{}: still passes after changing {pointer}", vector["name"]));
     let place = dotted_path(pointer);
-    assert!(failure.contains(&format!("{place}: ")), "{}: no {place} in {failure}", vector["name"]);
+    assert!(
+        failure.contains(&format!("{place}: ")),
+        "{}: the message does not name {place}: {failure}",
+        vector["name"]
+    );
 }
 
 /// Converts `/fields/body/acl/0` to `body.acl[0]`.
@@ -387,7 +401,7 @@ fn members(vector: &Json) -> Vec<(String, String)> {
     object_pointers(vector).into_iter().flat_map(keys).collect()
 }
 
-/// Returns pointers to all objects in the fields, and to the fields themselves.
+/// Returns JSON pointers to `/fields` and to every object inside it.
 fn object_pointers(vector: &Json) -> Vec<String> {
     fn walk(json: &Json, pointer: &str, found: &mut Vec<String>) {
         match json {

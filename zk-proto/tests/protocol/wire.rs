@@ -19,7 +19,7 @@ use crate::size::sized;
 /// Replaces one field at a time with extreme values, and checks that encoding and decoding returns
 /// the same record. Skips only numbers that are too large for a 32-bit field.
 #[test]
-fn every_record_survives_any_value_in_any_field() {
+fn every_record_round_trips_with_extreme_values_in_each_field() {
     let mut tried = 0;
     for sample in samples() {
         for position in changeable_positions(&sample) {
@@ -58,7 +58,7 @@ fn a_multi_needs_exactly_one_end_marker() {
 }
 
 #[test]
-fn every_truncation_is_an_error_that_says_where() {
+fn a_truncation_error_names_the_record_and_offset() {
     for sample in samples() {
         for len in 0..sample.bytes.len() {
             match decode(sample.record, &sample.bytes.slice(..len)) {
@@ -77,7 +77,7 @@ fn every_truncation_is_an_error_that_says_where() {
 }
 
 #[test]
-fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
+fn a_corrupted_byte_causes_no_panic_or_excessive_allocation() {
     for sample in samples() {
         let mut bytes = sample.bytes.to_vec();
         // Every seventh byte, or every byte if `ZK_TEST_FULL` is set.
@@ -97,7 +97,7 @@ fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
 /// Writes a huge or negative number at every offset, and so hits every length field. A decoder that
 /// allocated by the claimed length would exceed the limit in `assert_decodes_safely`.
 #[test]
-fn no_length_anywhere_allocates_what_it_claims() {
+fn a_corrupted_length_causes_no_excessive_allocation() {
     for sample in samples() {
         for at in 0..sample.bytes.len().saturating_sub(3) {
             for claimed_length in [i32::MAX, 0x00FF_FFFF, 0x0001_0000, i32::MIN, -2, -1] {
@@ -128,19 +128,21 @@ fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
     }
 }
 
-/// Item counts that fit the frame pass the check of the previous test. Memory must then stay
-/// proportional to the frame size, whether or not decoding succeeds.
+/// The decoder accepts an item count if that many items could fit in the frame. Memory must then
+/// stay proportional to the frame size, whether or not decoding succeeds.
 #[test]
-fn a_count_that_the_frame_could_hold_costs_no_more_than_a_multiple_of_it() {
+fn memory_for_many_tiny_items_is_proportional_to_the_frame_size() {
     const LEN: usize = 1 << 20;
-    let bytes = |prefix: &[u8], count: usize, item: &[u8]| {
+    let list_frame = |prefix: &[u8], count: usize, item: &[u8]| {
         let count = i32::try_from(count).unwrap().to_be_bytes();
         Bytes::from([prefix, &count, &item.repeat(LEN / item.len())].concat())
     };
-    // Frames full of the smallest items: null strings, ACL entries with null strings (after a null
-    // path and null data), and 9-byte results of `delete`.
-    let nulls = bytes(&[], LEN / 4, &[0xFF; 4]);
-    let acl = bytes(&[0xFF; 8], LEN / 12, &[0xFF; 12]);
+    // Each frame is full of the smallest possible items. A null string is the 4-byte length -1.
+    let nulls = list_frame(&[], LEN / 4, &[0xFF; 4]);
+    // An ACL entry has 4 bytes of permissions and two null strings.
+    let null_path_and_data = [0xFF; 8];
+    let acl = list_frame(&null_path_and_data, LEN / 12, &[0xFF; 12]);
+    // The result of a `delete` is only its 9-byte header: opcode 2, `done` false, and error 0.
     let results = Bytes::from([0, 0, 0, 2, 0, 0, 0, 0, 0].repeat(LEN / 9));
 
     for (name, peak) in [
@@ -275,12 +277,12 @@ type IndexPath = Vec<usize>;
 /// cannot: they determine the type of an entry and the end of the list.
 fn changeable_positions(sample: &Sample) -> Vec<IndexPath> {
     fn walk(value: &Value, position: &mut IndexPath, found: &mut Vec<IndexPath>) {
-        let is_entry = matches!(value, Value::Record(fields) if fields[0].0 == "header");
+        let is_multi_entry = matches!(value, Value::Record(fields) if fields[0].0 == "header");
         if !matches!(value, Value::Record(_)) {
             found.push(position.clone());
         }
         // An entry of a multi begins with its header and the name of its record. Skip both.
-        let first_index = if is_entry { 2 } else { 0 };
+        let first_index = if is_multi_entry { 2 } else { 0 };
         for index in first_index..child_count(value) {
             position.push(index);
             walk(child(value, index), position, found);
@@ -294,14 +296,14 @@ fn changeable_positions(sample: &Sample) -> Vec<IndexPath> {
     found
 }
 
-/// Returns values that can replace another one. If no other value fits, returns the same one.
+/// Returns extreme values of the same type as `value`. A null or a record is returned unchanged.
 fn replacements(value: &Value) -> Vec<Value> {
-    // This length does not fit in 16 bits, and the count of 300 below does not fit in 8.
+    // A length that does not fit in 16 bits.
     let long = "x".repeat(70_000);
-    // The bytes from `\xED` on encode a UTF-16 surrogate pair and a lone surrogate. Neither is
-    // valid UTF-8.
-    let raw: [&[u8]; 7] =
-        [b"", b"/", b"\0", b"/\xED\xA0\xBD\xED\xB8\x80", b"\xED\xA0\xBD", b"\xFF\xFE", long.as_bytes()];
+    // Encoded UTF-16 surrogates are not valid UTF-8.
+    let with_surrogate_pair = b"/\xED\xA0\xBD\xED\xB8\x80";
+    let lone_surrogate = b"\xED\xA0\xBD";
+    let raw: [&[u8]; 7] = [b"", b"/", b"\0", with_surrogate_pair, lone_surrogate, b"\xFF\xFE", long.as_bytes()];
     match value {
         Value::Null => vec![Value::Null],
         Value::Boolean(boolean) => vec![Value::Boolean(!boolean), Value::Boolean(*boolean)],
@@ -319,6 +321,7 @@ fn replacements(value: &Value) -> Vec<Value> {
         }
         Value::Vector(items) => {
             let times = |count: usize| Value::Vector(items.iter().cycle().take(items.len() * count).cloned().collect());
+            // A count of 300 does not fit in 8 bits.
             vec![Value::Null, times(0), times(2), times(300)]
         }
         Value::Record(_) => vec![value.clone()],
@@ -332,9 +335,9 @@ fn is_encodable(sample: &Sample, changed: &Value, position: &IndexPath) -> bool 
         Ok(()) => true,
         Err(error) => {
             let value = value_at(changed, position);
-            let is_long = matches!(value, Value::Number(number) if i32::try_from(*number).is_err());
+            let exceeds_32_bits = matches!(value, Value::Number(number) if i32::try_from(*number).is_err());
             assert!(
-                is_long && error.expected == "a number of 32 bits",
+                exceeds_32_bits && error.expected == "a number of 32 bits",
                 "{}: {error} for {value:?}",
                 sample.record.name
             );

@@ -16,11 +16,11 @@ pub(crate) enum Condition {
     Near,
     /// A round trip of 50 ms.
     Far,
-    /// 2 MB/s for each connection.
+    /// Low bandwidth: 2 MB/s for each connection.
     Thin,
     /// The server handles 500 requests a second.
     Busy,
-    /// Each group commit takes 0.6 s.
+    /// A slow disk: each fsync of the transaction log takes 0.6 s.
     Disk,
     /// All connections break, and new ones are refused for 1 s.
     Restart,

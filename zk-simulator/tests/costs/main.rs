@@ -1,5 +1,6 @@
-//! Measures what ordinary programs cost under ordinary conditions, and compares that with
-//! `table.txt`. The README beside this file explains the table.
+//! Runs small client programs in the simulator, under conditions such as a slow disk or a server
+//! restart. Compares their costs, such as requests and waiting time, with `table.txt`. The README
+//! beside this file explains the table.
 
 mod conditions;
 // Checks that the table detects injected bugs, which only a `zk_broken` build has.
@@ -18,9 +19,10 @@ use run::{Fallible, Measured};
 use table::{Key, Table};
 
 const USAGE: &str = "usage: cargo test -p zk-simulator --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
-const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt");
+const TABLE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt");
 
-/// What to do with the figures. *Harm*, such as a lost lock or a wrong result, fails in each mode.
+/// What to do with the measured costs. In every mode, the test fails on *harm*: a serious failure
+/// of a program, such as a lost lock or a wrong result.
 #[derive(Clone, Copy)]
 enum Mode {
     /// Compares them with the stored table, and fails on a regression.
@@ -43,7 +45,7 @@ fn find_problems() -> Fallible<Vec<String>> {
         [flag, rest @ ..] if flag == "--write" => (Mode::Write, rest),
         [flag, scale, rest @ ..] if flag == "--scale" => (Mode::Scale(parse_scale(scale)?), rest),
         #[cfg(zk_broken)]
-        [flag] if flag == "--mistakes" => return Ok(mistakes::missed(&fs::read_to_string(STORED)?.parse()?)),
+        [flag] if flag == "--mistakes" => return Ok(mistakes::missed(&fs::read_to_string(TABLE_PATH)?.parse()?)),
         all => (Mode::Compare, all),
     };
     measure_and_report(mode, prefixes)
@@ -58,11 +60,11 @@ fn parse_scale(text: &str) -> Fallible<f64> {
 
 /// Measures the programs that `prefixes` select, and returns the problems found.
 fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> {
-    let programs = choose(prefixes)?;
-    // A whole new table does not need the old one, which may have a merge conflict.
+    let programs = select_programs(prefixes)?;
+    // When all rows are rewritten, skip parsing the old file, which may have a merge conflict.
     let mut stored = match (mode, prefixes) {
         (Mode::Write, []) => Table::default(),
-        _ => fs::read_to_string(STORED)?.parse()?,
+        _ => fs::read_to_string(TABLE_PATH)?.parse()?,
     };
 
     let mut table = Table::default();
@@ -77,7 +79,7 @@ fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> 
         Mode::Scale(_) => print!("{table}"),
         Mode::Write => {
             stored.rows.extend(table.rows);
-            fs::write(STORED, stored.to_string())?;
+            fs::write(TABLE_PATH, stored.to_string())?;
             // The exact round-trip counts of single calls have their own file, `round-trips.txt`.
             round_trips::write()?;
         }
@@ -92,8 +94,9 @@ fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> 
     Ok(problems)
 }
 
-/// Returns the programs whose names begin with one of the prefixes, or all without a prefix.
-fn choose(prefixes: &[String]) -> Fallible<Vec<Program>> {
+/// Returns the programs whose names begin with one of the prefixes, or all programs if `prefixes`
+/// is empty.
+fn select_programs(prefixes: &[String]) -> Fallible<Vec<Program>> {
     if let Some(unknown) =
         prefixes.iter().find(|prefix| !PROGRAMS.iter().any(|program| program.name.starts_with(*prefix)))
     {

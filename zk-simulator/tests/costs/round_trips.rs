@@ -185,8 +185,8 @@ async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
     }
     let discovery = Discovery::new(client, "/app/services")?;
 
-    // These three recipes start in the background as soon as they are constructed. Idling before
-    // the measurement would let them finish unmeasured, so they use `measure_now`.
+    // `register`, `directory` and `SharedValue::new` start their work in the background at once.
+    // They need `measure_now`, because they would finish during the idle time.
     let registration = discovery.register(&ServiceInstance::new("web", "0"))?;
     meter.measure_now("Discovery: register", registration.registered()).await?;
     meter.measure_after_idling("Discovery: unregister", registration.unregister()).await?;
@@ -217,12 +217,13 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     let guard = Lock::new(client, "/locks/existing")?.acquire().await?;
     meter.controls.sleep(IDLE_TIME).await;
 
-    // A short outage causes a reconnect. The back-off before it is random, so the next rows count
-    // from the end of the handshake.
-    // `restart` returns when the downtime is over. Meanwhile, wait until the guard has noticed the
-    // disconnect, so that the `Held` below is not the old status.
+    // A short outage causes a reconnect. The guard must notice the disconnect first, or the wait
+    // for `Held` below would end at once.
     let downtime = ROUND_TRIP;
-    join(meter.controls.restart(downtime), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
+    let outage = meter.controls.restart(downtime);
+    let guard_notices = meter.wait_until(|| guard.status() != LockStatus::Held);
+    join(outage, guard_notices).await;
+    // The back-off before a reconnect is random, so measure from the end of the handshake.
     client.connected().await?;
     let ready = meter.measure_now("service: ready after a reconnect", service.ready(meter));
     let held =

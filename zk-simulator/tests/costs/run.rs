@@ -21,15 +21,16 @@ use zk_simulator::sim::scripted::{self, Controls};
 
 use crate::{conditions::Condition, programs::Program, table::Costs};
 
-/// The limit on reply bytes that a server buffers for one connection; more is harm. This is twice
-/// what the client's flow control aims at.
+/// The limit on reply bytes that a server buffers for one connection. Exceeding it fails the test.
+/// The limit is twice what the client's flow control aims at.
 const MAX_BUFFERED_REPLY_BYTES: usize = 16 << 20;
 
 /// The row of a run that violated an invariant of the simulator: only the `harm` column is set.
 const ONLY_HARM: Costs = [1, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// Each measurement starts at a multiple of this time, which is ten of the slow disk's 600 ms
-/// commits. So it starts at the same point in the commit cycle, however long the setup has taken.
+/// Each measurement starts at a multiple of this time. Under `Condition::Disk`, it equals ten
+/// commit intervals of 600 ms. So a measurement starts at the same point between two commits,
+/// however long the setup has taken.
 const START_ALIGNMENT_MS: usize = 6_000;
 
 /// The result of a program, or of a part of it. An error that ends a program counts as harm.
@@ -65,7 +66,8 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
             clients: RefCell::default(),
             tally: Tally::default(),
         };
-        run.finish((program.run)(&run).await)
+        let result = (program.run)(&run).await;
+        run.finish(result)
     });
     measured.unwrap_or_else(|violation| Measured { costs: ONLY_HARM, harm: Some(violation.to_string()) })
 }
@@ -129,9 +131,9 @@ impl Run {
     pub(crate) async fn start_measuring_with_fault_at_ms(&self, fault_millis: usize) {
         // Lets the clients become idle.
         self.sleep_ms(2_000).await;
-        self.sleep_ms(START_ALIGNMENT_MS - self.millis() % START_ALIGNMENT_MS).await;
+        self.sleep_ms(START_ALIGNMENT_MS - self.now_ms() % START_ALIGNMENT_MS).await;
         // Excludes the events and the traffic of the setup from the costs.
-        self.tally.setup_events.set(self.events());
+        self.tally.setup_events.set(self.watch_event_count());
         self.controls.take_traffic();
         self.controls.set_capacity(self.condition.capacity(self.scale));
         let controls = self.controls.clone();
@@ -147,7 +149,7 @@ impl Run {
         self.controls.now()
     }
 
-    fn millis(&self) -> usize {
+    fn now_ms(&self) -> usize {
         self.now().saturating_since(Instant::ORIGIN).as_millis() as usize
     }
 
@@ -186,7 +188,8 @@ impl Run {
         Ok(self.unmetered_client.get_data(path).await?.1.version.try_into()?)
     }
 
-    /// Returns 0 for a missing node, because the server deletes an empty container.
+    /// Returns the number of children. A missing node counts as 0, because it may be a container
+    /// that the server has deleted for being empty.
     pub(crate) async fn child_count(&self, path: &str) -> Fallible<usize> {
         Ok(self.unmetered_client.exists(path).await?.map_or(0, |stat| stat.num_children).try_into()?)
     }
@@ -213,7 +216,7 @@ impl Run {
         self.measure_wait(try_join_all(items.into_iter().map(|item| work(item)))).await
     }
 
-    fn events(&self) -> usize {
+    fn watch_event_count(&self) -> usize {
         self.clients.borrow().iter().map(|client| client.metrics().watch_events as usize).sum()
     }
 
@@ -230,7 +233,7 @@ impl Run {
             self.tally.longest_wait.get().as_millis() as usize,
             traffic.requests,
             traffic.writes,
-            self.events() - self.tally.setup_events.get(),
+            self.watch_event_count() - self.tally.setup_events.get(),
             traffic.bytes / 1_000,
             traffic.held_bytes / 1_000,
         ];
@@ -238,7 +241,8 @@ impl Run {
     }
 }
 
-/// Runs `main` concurrently with `background`, which ends only if it fails.
+/// Runs both futures until `main` ends. Returns an error if `background` ends first, even with
+/// `Ok`.
 pub(crate) async fn with_background<T>(
     background: impl Future<Output = Fallible<T>>,
     main: impl Future<Output = Fallible>,

@@ -56,10 +56,10 @@ impl Table {
                 found.push(format!("{key}: the stored table has no such row"));
                 continue;
             };
-            for ((column, slack), (now, before)) in COLUMNS.iter().zip(costs.iter().zip(stored)) {
+            for ((column, slack), (measured, before)) in COLUMNS.iter().zip(costs.iter().zip(stored)) {
                 let allowed = before + before / 4 + slack;
-                if *now > allowed {
-                    found.push(format!("{key}: {column} rose from {before} to {now}"));
+                if *measured > allowed {
+                    found.push(format!("{key}: {column} rose from {before} to {measured}"));
                 }
             }
         }
@@ -85,7 +85,7 @@ impl FromStr for Table {
     fn from_str(text: &str) -> Result<Self, String> {
         // Numbers the lines for error messages, then skips the header and blank lines.
         let lines = text.lines().zip(1..).skip(1).filter(|(line, _)| !line.trim().is_empty());
-        let rows = lines.map(|(line, number)| parse_row(line).ok_or(format!("table.txt:{number}: no row of costs")));
+        let rows = lines.map(|(line, number)| parse_row(line).ok_or(format!("table.txt:{number}: malformed row")));
         Ok(Self { rows: rows.collect::<Result<_, _>>()? })
     }
 }

@@ -22,8 +22,8 @@ use crate::server::{
     requests::answer::encode_header,
 };
 
-/// How long a connection may stay without a session. Its deadline is then rounded up to the next
-/// multiple of this, so it gets 10 to 20 s.
+/// The minimum time that a connection gets to send its first message. The deadline is rounded up to
+/// the next multiple of this time, so the actual limit is 10 to 20 s.
 const FIRST_MESSAGE_MS: u64 = 10_000;
 
 const PASSWORD_BYTES: usize = 16;
@@ -31,7 +31,8 @@ const PASSWORD_BYTES: usize = 16;
 impl Server {
     /// Sets the deadline by which a new connection must have sent its first message.
     pub(crate) fn await_first_message(&mut self, slot: ConnectionSlot) {
-        let due_ms = ((self.now_ms() + FIRST_MESSAGE_MS) / FIRST_MESSAGE_MS + 1) * FIRST_MESSAGE_MS;
+        let earliest_ms = self.now_ms() + FIRST_MESSAGE_MS;
+        let due_ms = (earliest_ms / FIRST_MESSAGE_MS + 1) * FIRST_MESSAGE_MS;
         self.connections.set_deadline(slot, Some(from_ms(due_ms)));
     }
 
@@ -82,11 +83,13 @@ impl Server {
         if request.passwd.as_bytes().len() != PASSWORD_BYTES {
             return self.close_connection(slot);
         }
-        self.start_session(slot, None, self.options.negotiate_timeout(request.timeout_ms));
+        // Keeper's response never has the flag.
+        let read_only_flag = None;
+        self.start_session(slot, read_only_flag, self.options.negotiate_timeout(request.timeout_ms));
     }
 
     /// Creates a session. A member of an ensemble first has to ask its leader. A read-only server
-    /// has none, so it can create only local sessions.
+    /// has no leader, so it can create only *local* sessions, which no other server knows.
     fn start_session(&mut self, slot: ConnectionSlot, read_only_flag: Option<bool>, timeout_ms: i32) {
         let is_local = match self.read_only {
             None => false,
@@ -157,8 +160,8 @@ impl Server {
         read_only_flag: Option<bool>,
         timeout_ms: i32,
     ) {
-        // In an ensemble, the leader has already touched the session.
-        if !self.is_in_ensemble() || self.is_read_only() {
+        let is_extended_by_leader = self.is_in_ensemble() && !self.is_read_only();
+        if !is_extended_by_leader {
             self.extend_session(id, timeout_ms);
         }
         if let Some(session) = self.sessions.get_mut(id) {
@@ -195,8 +198,8 @@ impl Server {
         self.connections.send(slot, self.options.output_limit_bytes, |out| out.put(&response));
     }
 
-    /// Refuses a session, and keeps the connection open and silent until the session would have
-    /// expired.
+    /// Refuses a session with a `NotReadOnly` reply header instead of a connect response. Then
+    /// keeps the connection open and silent until the session would have expired.
     fn refuse_as_read_only(&mut self, slot: ConnectionSlot, timeout_ms: i32) {
         self.stop_serving(slot, timeout_ms);
         let zxid = self.zxid;
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn without_local_sessions_a_read_only_server_refuses_by_a_bare_header() {
+    fn without_local_sessions_a_read_only_server_answers_a_connect_with_an_error_header() {
         let mut harness = Harness::with(|options| options.read_only = Some(ReadOnly::NoSessions));
         let connection = harness.dial();
         let request = ConnectRequest { read_only: Some(true), ..connect_request() };

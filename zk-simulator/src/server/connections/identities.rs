@@ -19,8 +19,8 @@ impl Identity {
         Self { scheme: "ip", id: address.to_string() }
     }
 
-    /// Returns whether an ACL entry of the scheme `auth` ("the caller's identities") expands to
-    /// this identity.
+    /// Returns whether this identity names an authenticated user. An ACL entry of the scheme `auth`
+    /// expands to all such identities of the caller.
     pub(crate) fn is_authenticated(&self) -> bool {
         matches!(self.scheme, "digest" | "sasl" | "x509")
     }
@@ -43,8 +43,8 @@ impl Identity {
 /// Returns the identities that result from an auth packet, or `None` if the server refuses it.
 /// `known` has the identities that the connection already has.
 ///
-/// Passwords are not checked: another password simply results in another identity. If the digest
-/// equals the server's super digest, the connection gets the super user's identity too.
+/// Passwords are not checked: a wrong password just results in a different digest identity. If the
+/// digest equals the server's super digest, the connection gets the super user's identity too.
 pub(crate) fn authenticate(
     packet: &AuthPacket,
     known: &[Identity],

@@ -1,8 +1,8 @@
 //! The table of connections, with their output and deadlines. A connection is *ready* when the
 //! driver has to act on it: it has output, or is to be closed.
 //!
-//! `handshake` handles the first message of a connection, and `words` those that are four-letter
-//! words. `identities` has the ids of a client that ACLs are checked against.
+//! `handshake` handles the first message of a connection, and `words` answers four-letter words.
+//! `identities` has the ids of a client that ACLs are checked against.
 
 mod handshake;
 pub(super) mod identities;
@@ -53,7 +53,8 @@ impl ConnectionSlot {
     }
 }
 
-// Not derived, so that the public `ConnectionId` prints `Slot` whatever this private type is named.
+// Not derived, because this is part of the public `ConnectionId`'s `Debug` output, which should not
+// depend on the name of a private type.
 impl std::fmt::Debug for ConnectionSlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Slot").field(&self.0).finish()
@@ -65,16 +66,16 @@ impl std::fmt::Debug for ConnectionSlot {
 pub(super) enum Phase {
     /// The server has not received the whole first message yet.
     New,
-    /// It waits until the leader has decided about its session. `read_only` is the handshake's
-    /// flag, which old clients omit.
+    /// The server waits for the leader to create or resume the session. `read_only` is the
+    /// handshake's flag, which old clients omit.
     AwaitingLeader { session: SessionId, timeout_ms: i32, read_only: Option<bool> },
-    /// It has a live session.
+    /// The connection has a live session.
     Open { session: SessionId, timeout_ms: i32 },
-    /// The server has refused it a session, and keeps it open without serving it.
+    /// The server has refused a session, and keeps the connection open without serving it.
     Ignored,
-    /// The server closes it once its output is sent.
+    /// The server closes the connection once its output is sent.
     Closing,
-    /// The server closes it now. There is no output left.
+    /// The server closes the connection now. There is no output left.
     Closed,
 }
 
@@ -84,16 +85,16 @@ pub(super) struct Connection {
     pub(super) phase: Phase,
     pub(super) identities: Vec<Identity>,
     pub(super) sasl: SaslExchange,
-    /// Whether it has sent an unknown operation: the server carries out one more request, and then
-    /// closes it.
+    /// Whether the client has sent an unknown operation. If so, the server carries out one more
+    /// request, and then closes the connection.
     pub(super) has_sent_unknown_op: bool,
     pub(super) out: BytesMut,
     /// Received requests that are not answered yet, because the first one waits for the leader.
     pub(super) unanswered: VecDeque<UnansweredRequest>,
     pub(super) stats: ConnectionStats,
-    /// When the server drops it for lack of progress.
+    /// When the server drops the connection for lack of progress.
     deadline: Option<Instant>,
-    /// Whether it is queued in `Connections::ready`.
+    /// Whether the connection is queued in `Connections::ready`.
     is_ready: bool,
     /// The size of `out` when `poll_transmit` last emptied it.
     last_transmit_bytes: usize,
@@ -130,7 +131,7 @@ impl Connection {
         self.out.len() < pause_bytes && self.unanswered.len() < MAX_UNANSWERED
     }
 
-    /// Allocates a new output buffer, about as large as the one that `poll_transmit` took.
+    /// If `poll_transmit` has taken the output buffer, allocates a new one of about the same size.
     fn reserve_output(&mut self) {
         if self.out.capacity() == 0 {
             self.out.reserve(self.last_transmit_bytes.min(MAX_RESERVE_BYTES));
@@ -262,7 +263,7 @@ impl Connections {
         }
     }
 
-    /// Takes the next output of a connection, a bounded amount.
+    /// Takes up to `TRANSMIT_BYTES` of a connection's output.
     pub(super) fn poll_transmit(&mut self, slot: ConnectionSlot) -> Option<Bytes> {
         let connection = self.get_mut(slot).filter(|connection| !connection.out.is_empty())?;
         if connection.out.len() > TRANSMIT_BYTES {
@@ -317,7 +318,7 @@ mod tests {
         assert_eq!(connections.slot(first), None);
         assert!(connections.slot(second).is_some());
         assert_eq!(connections.len(), 1);
-        assert_eq!(connections.poll_ready(), None, "the new one in its slot is not ready");
+        assert_eq!(connections.poll_ready(), None, "a reused slot must not inherit readiness");
     }
 
     #[test]

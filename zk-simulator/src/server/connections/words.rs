@@ -1,5 +1,5 @@
-//! Four-letter words: commands in place of the first message's length, which the server answers in
-//! text.
+//! Four-letter words, such as `ruok`. A client sends one as the first four bytes of a connection,
+//! and the server answers in plain text.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use zk_proto::SessionId;
 use super::{Connection, ConnectionSlot};
 use crate::server::{Server, Version, java};
 
-/// The words that real servers know. Any other value is a length.
+/// The words that real servers know. Any other four bytes are the length of a connect request.
 const KNOWN: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr", "stat",
     "stmk", "wchc", "wchp", "wchs",
@@ -125,10 +125,10 @@ impl Server {
             text.push_str(&connection_line_start(connection, slot == requester));
             if let Some((id, session)) = connection.session().and_then(|id| Some((id, self.sessions.get(id)?))) {
                 let stats = connection.stats;
-                let name = stats.last.map_or("NA", |last| short_name(last.op));
+                let last_op = stats.last.map_or("NA", |last| short_name(last.op));
                 let established = stats.established_ms;
                 let timeout = session.timeout_ms;
-                write!(text, ",sid={id},lop={name},est={established},to={timeout}")?;
+                write!(text, ",sid={id},lop={last_op},est={established},to={timeout}")?;
                 if let Some(last) = stats.last {
                     // Negative xids are reserved for special requests, such as pings.
                     if last.xid >= 0 {
@@ -189,9 +189,9 @@ impl Server {
     }
 
     fn write_session_sets(&self, text: &mut String) -> std::fmt::Result {
-        let ticks = self.sessions.ticks();
-        writeln!(text, "SessionTracker dump:\nSession Sets ({})/({}):", ticks.len(), self.sessions.len())?;
-        for (expires_ms, ids) in ticks {
+        let by_expiry = self.sessions.ticks();
+        writeln!(text, "SessionTracker dump:\nSession Sets ({})/({}):", by_expiry.len(), self.sessions.len())?;
+        for (expires_ms, ids) in by_expiry {
             // Converts the expiry from the server's monotonic clock to the wall clock.
             let wall_ms = self.wall_ms() - signed(self.now_ms()) + signed(*expires_ms);
             writeln!(text, "{} expire at {}:", ids.len(), java::date(wall_ms))?;
@@ -260,7 +260,8 @@ fn signed(ms: u64) -> i64 {
 /// parenthesis.
 fn connection_line_start(connection: &Connection, is_requester: bool) -> String {
     let stats = connection.stats;
-    // Java NIO's interest set: 1 is `OP_READ`. The server reads no more from the requester.
+    // Real servers print the socket's Java NIO interest set: 1 (`OP_READ`) while they read from it.
+    // They have stopped reading from the connection that sent the word, so it shows 0.
     let interest = if is_requester { 0 } else { 1 };
     format!(" /{}[{interest}](queued=0,recved={},sent={}", connection.peer, stats.received, stats.sent)
 }

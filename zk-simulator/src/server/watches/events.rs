@@ -1,9 +1,10 @@
 //! Sends watch events, and handles the requests that restore, add, check and remove watches.
 //!
-//! From 3.8 on, a connection gets an event only if it may read the node. For a deletion, the node's
-//! last ACL decides. A one-shot watch is used up even if its event is withheld. Events that a
-//! reconnecting client has missed have no zxid, and their ACL is checked only with the option
-//! `withhold_replayed_events`.
+//! From ZooKeeper 3.8 on, a connection gets an event only if it may read the node. For a deletion,
+//! the node's last ACL decides. A one-shot watch is used up even if its event is withheld.
+//!
+//! When a client restores its watches after a reconnect, the server replays the events that the
+//! client has missed. It checks the ACL for those only if `withhold_replayed_events` is set.
 //!
 //! A real server replies with `MarshallingError` whenever handling a request throws an unexpected
 //! exception. So that code also stands for null fields and unsupported kinds of watch.
@@ -31,13 +32,15 @@ use crate::server::{
 /// The xid of every event.
 const EVENT_XID: i32 = -1;
 
+/// Sent in place of a zxid: before 3.9, by ClickHouse Keeper, and in replayed events.
 const NO_ZXID: Zxid = Zxid(-1);
 
 impl Server {
     /// Sends an event to all connections that watch a path.
     pub(crate) fn fire(&mut self, list: WatchList, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
-            // ClickHouse Keeper 26 sends one event per matching watch, with the watched path.
+            // ClickHouse Keeper 26 checks no ACL, and sends one event per matching watch, with the
+            // watched path. Older Keepers take the same route as ZooKeeper, below.
             for (watched, slot) in self.watches.fire_per_mode(list, path, event) {
                 self.send_event(slot, &Text::from(watched), event, NO_ZXID);
             }
@@ -61,6 +64,10 @@ impl Server {
         }
     }
 
+    /// Sends one event to each of `watchers`, unless the ACL check withholds it.
+    ///
+    /// The old `Version::Keeper` sorts before all ZooKeeper releases, so it sends no zxid and
+    /// checks no ACL. This is never called for `Keeper26`, which `fire` handles itself.
     fn notify_watchers(
         &mut self,
         watchers: BTreeSet<ConnectionSlot>,
@@ -97,8 +104,11 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// At the first null list or null path of a one-shot watch, and for persistent watches with
-    /// `optimized_watches`. The watches before the error stay set.
+    /// Returns `MarshallingError`, and keeps the watches that it has set so far, if:
+    ///
+    /// * a list is null,
+    /// * the path of a one-shot watch is null, or
+    /// * the request has persistent watches, and the `optimized_watches` option is set.
     pub(crate) fn set_watches(&mut self, slot: ConnectionSlot, request: &SetWatches2) -> Result<(), ErrorCode> {
         self.restore_one_shot_watches(slot, request)?;
         self.restore_persistent_watches(slot, request)
@@ -141,7 +151,7 @@ impl Server {
                 }
             }
         }
-        // `flatten` skips null paths, which real servers accept here as paths of missing nodes.
+        // Real servers accept a null path here. No node has that path, so `flatten` skips it.
         for path in non_null(&request.persistent_watches)?.iter().flatten() {
             self.watches.add_persistent(&java::decode_string(path), slot, WatchMode::Persistent);
         }
@@ -169,7 +179,7 @@ impl Server {
         if self.options.optimized_watches {
             return Err(ErrorCode::MarshallingError);
         }
-        // Real servers treat null as the path of a missing node.
+        // Real servers accept a null path. No node has that path, so there is nothing to watch.
         if let Some(path) = &request.path {
             self.watches.add_persistent(&java::decode_string(path), slot, mode);
         }
@@ -228,7 +238,7 @@ mod tests {
     use crate::server::testing::{Harness, text};
 
     #[test]
-    fn the_event_of_an_own_change_comes_before_its_reply() {
+    fn a_writer_gets_its_watch_event_before_the_reply_to_its_write() {
         let mut harness = Harness::new();
         let connection = harness.connect();
         harness.create(connection, "/a", CreateMode::Persistent);
@@ -247,7 +257,7 @@ mod tests {
         let mut harness = Harness::new();
         let connection = harness.connect();
         let empty = || Some(Vec::new());
-        let nothing = SetWatches2 {
+        let no_watches = SetWatches2 {
             relative_zxid: Zxid(0),
             data_watches: empty(),
             exist_watches: empty(),
@@ -255,15 +265,19 @@ mod tests {
             persistent_watches: empty(),
             persistent_recursive_watches: empty(),
         };
-        let null = || Some(vec![None, text("/a")]);
+        let with_null_path = || Some(vec![None, text("/a")]);
         let mut err = |request: &SetWatches2| harness.call(connection, OpCode::SetWatches2, request).header.err;
 
-        let both = SetWatches2 { persistent_watches: null(), persistent_recursive_watches: null(), ..nothing.clone() };
+        let both = SetWatches2 {
+            persistent_watches: with_null_path(),
+            persistent_recursive_watches: with_null_path(),
+            ..no_watches.clone()
+        };
         assert_eq!(err(&both), ErrorCode::Ok);
         for list in [
-            SetWatches2 { data_watches: null(), ..nothing.clone() },
-            SetWatches2 { exist_watches: null(), ..nothing.clone() },
-            SetWatches2 { child_watches: null(), ..nothing.clone() },
+            SetWatches2 { data_watches: with_null_path(), ..no_watches.clone() },
+            SetWatches2 { exist_watches: with_null_path(), ..no_watches.clone() },
+            SetWatches2 { child_watches: with_null_path(), ..no_watches.clone() },
         ] {
             assert_eq!(err(&list), ErrorCode::MarshallingError, "{list:?}");
         }

@@ -1,14 +1,15 @@
 //! The watches of all connections.
 //!
 //! As on real servers, there are two tables. The data table has data, existence and recursive
-//! watches; the child table has child watches. A non-recursive persistent watch is in both. An
-//! entry maps a path and a connection to a set of [`WatchMode`]s. Versions differ:
+//! watches; the child table has child watches. A non-recursive persistent watch is in both. A
+//! [`WatchList`] selects a table. An entry maps a path and a connection to a set of [`WatchMode`]s.
+//! Versions differ:
 //!
 //! * 3.9 sends a connection one event per table, however many modes match.
 //! * 3.8 keeps only the mode that was set last, and puts recursive watches into both tables.
-//! * ClickHouse Keeper sends one event per matching mode.
+//! * ClickHouse Keeper 26 sends one event per matching mode.
 //!
-//! `events` sends the events of changes, and handles requests that set or remove watches.
+//! The submodule `events` sends watch events, and handles requests that set or remove watches.
 
 mod events;
 mod table;
@@ -81,7 +82,7 @@ impl Watches {
     /// Answers `checkWatches`: returns whether `path` has a watch of this kind.
     pub(super) fn contains(&self, path: &str, connection: ConnectionSlot, kind: WatcherType) -> bool {
         if self.version < Version::V3_9 {
-            // 3.8 finds the watches of any connection, but none on the empty path.
+            // 3.8 ignores which connection has set the watch, and never finds one on the path "".
             let is_watched_in = |table: &Table| !path.is_empty() && table.by_path.contains_key(path);
             return match kind {
                 WatcherType::Children => is_watched_in(&self.children),
@@ -99,9 +100,11 @@ impl Watches {
         }
     }
 
-    /// Returns whether `checkWatches` fails internally in 3.8, which assumes that every non-empty
-    /// path has a slash. So `a` always fails. `a/b` fails if the server searches its ancestors for
-    /// recursive watches, and so reaches `a`.
+    /// Returns whether `checkWatches` throws an exception in ZooKeeper 3.8.
+    ///
+    /// That server assumes that every non-empty path contains a slash, so it always fails on `a`.
+    /// It fails on `a/b` only if it goes on to the parent, `a`. It does so if the table has some
+    /// recursive watch, and no watch on `a/b` itself.
     pub(super) fn check_fails_before_3_9(&self, path: &str, kind: WatcherType) -> bool {
         if path.is_empty() {
             return false;
@@ -155,8 +158,8 @@ impl Watches {
         self.table(list).fire(path, event)
     }
 
-    /// Like [`fire`](Self::fire), for ClickHouse Keeper. Returns the path and the recipient of each
-    /// event. The path is the watched one, which for a recursive watch may be an ancestor of
+    /// Like [`fire`](Self::fire), for ClickHouse Keeper 26. Returns the path and the recipient of
+    /// each event. The path is the watched one, which for a recursive watch may be an ancestor of
     /// `path`.
     pub(super) fn fire_per_mode(
         &mut self,
@@ -269,23 +272,24 @@ mod tests {
     }
 
     #[test]
-    fn the_search_of_3_8_fails_on_a_path_without_a_slash() {
+    fn check_watches_in_3_8_fails_on_a_path_without_a_slash() {
         let mut watches = Watches::new(Version::V3_8);
-        let fails = |watches: &Watches| {
-            ["a", "a/b", "/a", ""].map(|path| watches.check_fails_before_3_9(path, WatcherType::Any))
+        let failing_paths = |watches: &Watches| -> Vec<&'static str> {
+            let paths = ["a", "a/b", "/a", ""];
+            paths.into_iter().filter(|path| watches.check_fails_before_3_9(path, WatcherType::Any)).collect()
         };
-        assert_eq!(fails(&watches), [true, false, false, false]);
+        assert_eq!(failing_paths(&watches), ["a"]);
 
         // Any recursive watch makes the server search the ancestors of `a/b`.
         watches.add_persistent("/x", OTHER, WatchMode::PersistentRecursive);
-        assert_eq!(fails(&watches), [true, true, false, false]);
-        // A watch on `a/b` itself ends the search before that.
+        assert_eq!(failing_paths(&watches), ["a", "a/b"]);
+        // A watch on `a/b` itself ends the search before it reaches `a`.
         watches.add_persistent("a/b", OTHER, WatchMode::Persistent);
-        assert_eq!(fails(&watches), [true, false, false, false]);
+        assert_eq!(failing_paths(&watches), ["a"]);
     }
 
     #[test]
-    fn the_search_of_3_8_finds_watches_of_all_connections_except_on_the_empty_path() {
+    fn check_watches_in_3_8_finds_watches_of_all_connections_except_on_the_empty_path() {
         let mut watches = Watches::new(Version::V3_8);
         for path in ["/a", ""] {
             watches.add(WatchList::Data, path, OTHER, WatchMode::OneShot);

@@ -42,7 +42,7 @@ impl Modes {
 pub(super) struct Table {
     pub(super) by_path: DeterministicMap<Arc<str>, BTreeMap<ConnectionSlot, Modes>>,
     pub(super) by_connection: DeterministicMap<ConnectionSlot, BTreeSet<Arc<str>>>,
-    /// While there are no recursive watches, `fire` skips the ancestors.
+    /// The number of recursive watches. While it is 0, `fire` need not search a path's ancestors.
     pub(super) recursive_count: usize,
 }
 
@@ -126,7 +126,8 @@ impl Table {
     }
 
     /// As [`fire`](Self::fire), for ClickHouse Keeper 26, which sends one event per matching watch.
-    /// Returns the watched paths too: recursive watches first, from the bottom up.
+    /// Returns the watched path and the connection of each. Recursive watches come first, from
+    /// `path` up to the root.
     pub(super) fn fire_per_mode(&mut self, path: &str, event: EventType) -> Vec<(String, ConnectionSlot)> {
         let mut matching = Vec::new();
         if event != EventType::NodeChildrenChanged {

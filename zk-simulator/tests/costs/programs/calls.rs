@@ -1,4 +1,5 @@
-//! Programs for the cost table in which one client makes plain reads and writes.
+//! Simulated programs in which one client makes plain reads and writes. Their costs, such as
+//! requests, failed calls and waiting time, are compared with a stored table.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 //! `run.scaled` multiplies a count by the run's load factor. `unmetered_client` is not measured.
@@ -13,25 +14,28 @@ use zk_proto::{
 
 use crate::run::{Fallible, NodeBytes, Run, ensure};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A fault time at which a program's first requests are in flight.
+const DURING_FIRST_REQUESTS_MS: usize = 2;
 
 /// Less than the session timeout of 10 s. If an ephemeral node disappears within this time, its
-/// session was closed and has not just expired.
+/// session must have been closed, because it cannot have expired yet.
 const CLOSE_TIME_LIMIT: Duration = Duration::from_secs(8);
 
 pub(super) async fn steady_reads(run: &Run, client: &Client) -> Fallible {
-    steady(run, || client.get_data("/node").timeout(TIMEOUT).send()).await.map(drop)
+    call_at_steady_rate(run, || client.get_data("/node").timeout(CALL_TIMEOUT).send()).await.map(drop)
 }
 
 pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
-    let calls = steady(run, || client.set_data("/node", b"x").timeout(TIMEOUT).send()).await?;
+    let calls = call_at_steady_rate(run, || client.set_data("/node", b"x").timeout(CALL_TIMEOUT).send()).await?;
     run.record_missing_writes(calls, run.data_write_count("/node").await?);
     Ok(())
 }
 
 /// Makes 300 calls a second for 15 s (9 calls every 30 ms), without waiting for earlier ones.
 /// Returns the number of calls.
-async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
+async fn call_at_steady_rate<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
     run.unmetered_client.create("/node", vec![0; 1_000]).await?;
     run.start_measuring_with_fault_at_ms(5_005).await;
     let tick = async |number: usize| {
@@ -44,7 +48,7 @@ async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
     run.unmetered_client.create("/node", vec![0; 1_000]).await?;
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(DURING_FIRST_REQUESTS_MS).await;
     join_all((0..run.scaled(1_000)).map(|_| run.measure_call(client.get_data("/node").send()))).await;
     Ok(())
 }
@@ -54,7 +58,7 @@ pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
 pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
     run.unmetered_client.create("/index", vec![0; 900_000]).await?;
     let paths = run.create_tree(run.scaled(30), NodeBytes(100)).await?;
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(DURING_FIRST_REQUESTS_MS).await;
     client.get_data("/index").await?;
     join_all(paths.iter().map(|path| run.measure_call(client.get_data(path).send()))).await;
     Ok(())
@@ -69,7 +73,7 @@ pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
     run.unmetered_client.create("/large", vec![0; 135_000]).await?;
     let paths = run.create_tree(100, NodeBytes(100)).await?;
     let guard = Lock::new(client, "/held")?.acquire().await?;
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(DURING_FIRST_REQUESTS_MS).await;
     join_all(paths.iter().map(|path| run.measure_call(client.get_data(path).send()))).await;
     join_all((0..120).map(|_| run.measure_call(client.get_data("/large").send()))).await;
     let has_kept_lock = !matches!(guard.status(), LockStatus::Lost(_));
@@ -91,7 +95,7 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
     run.unmetered_client.multi().create("/node", b"").create("/marker", b"").await?;
     let paths = [vec!["/node"; count], vec!["/marker"]].concat();
     let write = |path| client.set_data(path, data).send();
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(DURING_FIRST_REQUESTS_MS).await;
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
@@ -103,14 +107,14 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
     join_all(failed.map(|(path, _)| run.measure_call(write(path)))).await;
     run.record_wait_since(began);
     run.record_missing_writes(count, run.data_write_count("/node").await?);
-    ensure(!is_marker_early, "the marker is written, and writes before it are missing")
+    ensure(!is_marker_early, "the marker was applied although earlier writes were not")
 }
 
 /// Closes the client while many reads and a last write are pending. Meanwhile, a successor waits
 /// for the session's ephemeral node to disappear.
 pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
     client.create("/member", vec![0; 10_000]).ephemeral().await?;
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(DURING_FIRST_REQUESTS_MS).await;
     let began = run.now();
     let _reads = Vec::from_iter((0..run.scaled(3_000)).map(|_| client.get_data("/member").send()));
     let _last_write = client.create("/checkpoint", b"").send();

@@ -2,9 +2,9 @@
 //! stores what each one costs, so that regressions are noticed.
 //!
 //! `repeat_on_contenders` starts the measurement, and runs its closure four times on each of eight
-//! concurrent clients. `run.scaled` multiplies a count by the run's scale, which also applies to
-//! those eight. The `record_*` methods assert nothing: failed calls, missing writes and the longest
-//! wait are recorded as costs.
+//! concurrent clients. The test's `--scale` option multiplies the number of clients, and each count
+//! that is passed to `run.scaled`. The `record_*` methods assert nothing: failed calls, missing
+//! writes and the longest wait are recorded as costs.
 
 use std::num::NonZeroU32;
 
@@ -67,7 +67,7 @@ pub(super) async fn updates(run: &Run) -> Fallible {
 
 /// Client `n` swaps the data of nodes `n` and `n + 1`, so each repetition makes two writes.
 pub(super) async fn transactions(run: &Run) -> Fallible {
-    // The eight clients use the first nine nodes.
+    // Eight clients need nine nodes. Twenty are enough at any `--scale`.
     let paths = run.create_tree(20, NodeBytes(100)).await?;
     repeat_on_contenders(run, async |client, number| {
         let swap = async |nodes: &mut Transaction| {

@@ -2,6 +2,9 @@
 //!
 //! A [`Run`] measures a program's requests, waiting time and failed calls, which the test compares
 //! with the cost table, `table.txt`.
+//!
+//! A *term* is one period of leadership. `repeat_on_contenders` runs a closure four times on each
+//! of eight concurrent clients.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 
@@ -12,8 +15,8 @@ use crate::run::{Fallible, Run, ensure, with_background};
 /// chosen so that the fault hits the middle of the work.
 const MID_WORK_MS: usize = 102;
 
-/// Each client of [`repeat_on_contenders`] wins the election once per repetition. A leader works
-/// for 10 ms, and leaves the election by dropping its candidate.
+/// Each client wins the election once per repetition. A leader works for 10 ms, and leaves the
+/// election by dropping its candidate.
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
@@ -33,7 +36,7 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     // Only the observers are measured, so the candidates use a client whose requests cost nothing.
     let latch = LeaderLatch::new(&run.unmetered_client, "/election")?;
     let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
-    // This first waits for the clients to become idle. By then, all observers see the first leader.
+    // The measurement starts once the clients are idle, so all observers see the first leader.
     run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
         let former_leader = observations[0].leader();
@@ -96,8 +99,7 @@ pub(super) async fn terms(run: &Run) -> Fallible {
             }
             let term = leadership.term().ok_or("a leader has no term")?;
             ensure(!latch.participants().await?.is_empty(), "the leader is not listed")?;
-            // Ends this term (one period of leadership). The candidate then waits for its next
-            // turn.
+            // Ends this term. The candidate then waits for its next turn.
             candidate.relinquish(term);
             candidate.lost(term).await;
         }

@@ -29,13 +29,13 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time from the start of the measurement to the run's fault, such as a server restart. It is
 /// chosen so that the fault hits the middle of the work.
 const FAULT_DELAY_MS: usize = 102;
-/// The same for a program whose clients make a single call.
+/// An earlier fault, for a program whose clients make a single call.
 const SHORT_FAULT_DELAY_MS: usize = 22;
 
-/// Simulates 10 ms of work. `lost` and `changed` are a guard's futures of the same names. `lost`
-/// makes the work fail. `changed(Held)` ends it early, once the status is no longer `Held`.
-pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
-    match select(pin!(lost), select(pin!(changed), pin!(run.sleep_ms(10)))).await {
+/// Simulates 10 ms of work while a guard is held. Fails if `guard_lost` completes first. Returns
+/// `Ok` early if `status_changed` completes first.
+pub(super) async fn work_under_guard(run: &Run, guard_lost: impl Future, status_changed: impl Future) -> Fallible {
+    match select(pin!(guard_lost), select(pin!(status_changed), pin!(run.sleep_ms(10)))).await {
         Either::Left(_) => Err("a guard is lost".into()),
         Either::Right(_) => Ok(()),
     }
@@ -99,7 +99,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
                 continue;
             }
             if let Some(holder) = lock.participants().await?.first() {
-                // The holder may have left since.
+                // Ignore errors, because the holder may have released the lock meanwhile.
                 _ = revoke(&administrator, &holder.path).await;
             }
         }

@@ -1,4 +1,5 @@
-//! Programs for the cost table in which clients contend for locks and leases.
+//! Simulated programs in which clients contend for locks and leases. Their costs, such as requests,
+//! failed calls and waiting time, are compared with a stored table.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 
@@ -89,7 +90,7 @@ pub(super) async fn semaphore(run: &Run) -> Fallible {
     .await
 }
 
-/// Each holder stores its fencing token, by a transaction under the lock.
+/// Each holder stores its fencing token in a transaction that requires the lock to be held.
 pub(super) async fn fenced_writes(run: &Run) -> Fallible {
     run.unmetered_client.create("/token", b"").await?;
     repeat_on_contenders(run, async |client, _| {

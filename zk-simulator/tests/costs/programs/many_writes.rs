@@ -28,9 +28,9 @@ pub(super) enum Pace {
 /// Runs `call` once for each index, and returns the number of calls. `call` returns `true` on
 /// success.
 ///
-/// In a burst, the fault comes after `burst_fault_millis`, so that it hits the first writes. A
-/// steady run writes all the time, so all programs get the fault at the same time, after about a
-/// second.
+/// With `Pace::Burst`, the fault comes after `burst_fault_millis`, so that it hits the first
+/// writes. With `Pace::Steady`, writes are always in flight, so the fault comes at a fixed time,
+/// after about a second.
 async fn make_calls(
     run: &Run,
     pace: Pace,

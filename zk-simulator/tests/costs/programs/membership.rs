@@ -1,5 +1,5 @@
-//! Programs for the cost table that use groups, service discovery, barriers and partitions. In
-//! most, all members start at once.
+//! Simulated programs that use groups, service discovery, barriers and partitions. Their costs,
+//! such as requests and waiting time, are compared with a stored table.
 //!
 //! Each program times the run's fault, such as a server restart, to hit the middle of its work.
 //! Costs count from `start_measuring_with_fault_at_ms` on, except those of `run.unmetered_client`.
@@ -21,11 +21,14 @@ use zk_proto::{
 use crate::run::{Fallible, Run, ensure, with_background};
 
 const MEMBERS: usize = 20;
+
+// Fault times, from the start of the measurement.
 const MID_STARTUP_MS: usize = 22;
+const MID_DEPLOY_MS: usize = 450;
 
 /// Runs `start` concurrently for all members, each with its own client and name. Keeps the returned
 /// handles alive until every `start` has finished.
-async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
+async fn start_members<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
     let clients = run.connect_clients(MEMBERS).await?;
     run.start_measuring_with_fault_at_ms(MID_STARTUP_MS).await;
     run.measure_concurrently(clients.iter().enumerate(), async |(number, client)| {
@@ -37,7 +40,7 @@ async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallibl
 
 /// Each member waits until it sees all others.
 pub(super) async fn group(run: &Run) -> Fallible {
-    start_fleet(run, async |client, name| {
+    start_members(run, async |client, name| {
         let group = Group::new(client, "/group")?;
         let membership = group.join(name, [0; 500])?;
         let members = group.members()?;
@@ -49,7 +52,7 @@ pub(super) async fn group(run: &Run) -> Fallible {
 
 /// Each instance waits until it sees all others.
 pub(super) async fn discovery(run: &Run) -> Fallible {
-    start_fleet(run, async |client, name| {
+    start_members(run, async |client, name| {
         let discovery = Discovery::new(client, "/services")?;
         let registration = discovery.register(&ServiceInstance::new("db", name).address(name))?;
         let directory = discovery.directory("db")?;
@@ -73,7 +76,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let directory = consumer.directory("db")?;
     let provider = directory.provider(Strategy::RoundRobin);
     let mut view = provider.synced().await?;
-    run.start_measuring_with_fault_at_ms(450).await;
+    run.start_measuring_with_fault_at_ms(MID_DEPLOY_MS).await;
 
     let follow = async {
         while let Ok(next) = directory.changed(&view).await {
@@ -85,12 +88,14 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let deploy = async {
         for (number, client) in clients.iter().enumerate() {
             let next = register(client, number)?;
-            // Wait until the new instance's node exists. Unlike `registered`, this never fails.
+            // Wait until the new instance's node exists. The loop uses `changed`, which cannot
+            // fail, unlike `registered`.
             let mut state = next.state();
             while !matches!(state, KeptState::Present(_)) {
                 state = next.changed(&state).await;
             }
-            std::mem::replace(&mut current, next).unregister().await?;
+            let previous = std::mem::replace(&mut current, next);
+            previous.unregister().await?;
             run.sleep_ms(100).await;
         }
         ensure(consumer.services().await? == ["db"], "the service is not listed")?;
@@ -100,7 +105,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
 }
 
 pub(super) async fn kept_node(run: &Run) -> Fallible {
-    start_fleet(run, async |client, name| {
+    start_members(run, async |client, name| {
         let kept = KeptNode::new(client, &format!("/nodes/{name}"))?.data(name).keep();
         kept.established().await?;
         Ok(kept.remove().await?)
@@ -123,7 +128,7 @@ pub(super) async fn barrier(run: &Run) -> Fallible {
 }
 
 pub(super) async fn double_barrier(run: &Run) -> Fallible {
-    start_fleet(run, async |client, _| {
+    start_members(run, async |client, _| {
         let guard = DoubleBarrier::new(client, "/barrier", run.scaled(MEMBERS))?.enter().await?;
         run.sleep_ms(100).await;
         Ok(guard.leave().await?)

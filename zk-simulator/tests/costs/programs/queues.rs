@@ -28,6 +28,9 @@ use crate::run::{Fallible, Run, ensure, with_background};
 
 const PATH: &str = "/queue";
 
+/// A fault time shortly after the measurement starts.
+const EARLY_FAULT_MS: usize = 52;
+
 /// The load on a work queue.
 pub(super) struct Load {
     workers: usize,
@@ -91,17 +94,17 @@ impl<'a> Jobs<'a> {
         }
     }
 
-    /// Starts the workers, puts the items, and returns when `wanted` items have been taken.
-    async fn serve(&self, load: Load, wanted: usize) -> Fallible {
+    /// Starts the workers, puts the items, and returns when `items_to_take` items have been taken.
+    async fn serve(&self, load: Load, items_to_take: usize) -> Fallible {
         let clients = self.run.connect_clients(load.workers).await?;
         with_background(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
             // The fault comes while the workers handle the first put.
-            self.run.start_measuring_with_fault_at_ms(52).await;
+            self.run.start_measuring_with_fault_at_ms(EARLY_FAULT_MS).await;
             for _ in 0..load.puts {
                 self.put(load.items_per_put).await?;
                 self.run.sleep_ms(load.millis_between_puts).await;
             }
-            self.run.wait_until(|| self.taken.get() >= wanted).await;
+            self.run.wait_until(|| self.taken.get() >= items_to_take).await;
             Ok(())
         })
         .await
@@ -116,24 +119,25 @@ pub(super) async fn work(run: &Run, load: Load) -> Fallible {
 /// Many long jobs arrive at once. The program ends when each worker has one.
 pub(super) async fn flood(run: &Run) -> Fallible {
     let load = Load { workers: 40, puts: 1, items_per_put: 500, millis_between_puts: 0, millis_per_item: 1_000_000 };
-    // A run may multiply its number of clients. This is how many `serve` will start.
-    let workers = run.scaled(load.workers);
-    Jobs::new(run).await?.serve(load, workers).await
+    // One item per worker. `scaled` applies the test's `--scale` option, as `connect_clients` does.
+    let items_to_take = run.scaled(load.workers);
+    Jobs::new(run).await?.serve(load, items_to_take).await
 }
 
 /// One of three workers breaks, and then rejects every item. The healthy workers must finish each
 /// item before five failures divert it to the dead letters.
 pub(super) async fn failing_worker(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
+    const ITEMS_BEFORE_BREAKING: usize = 5;
     let jobs = Jobs::new(run).await?;
     let broken_worker = Cell::new(None);
     let worker = async |(number, client): (usize, Client)| -> Fallible {
         let queue = WorkQueue::new(&client, PATH)?.divert_after(5);
         loop {
             let delivery = queue.take().await?;
-            // After five items, the next worker to get one breaks. It is the worst choice, because
-            // a worker that has won the race for an item is the most likely to win again.
-            if jobs.taken.get() >= 5 && broken_worker.get().is_none() {
+            // Break the worker that gets the sixth item. This is the hardest case for the queue,
+            // because a worker that has won the race for an item is the most likely to win again.
+            if jobs.taken.get() >= ITEMS_BEFORE_BREAKING && broken_worker.get().is_none() {
                 broken_worker.set(Some(number));
             }
             if broken_worker.get() == Some(number) {
@@ -148,7 +152,7 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
     };
     let all_workers = try_join_all(run.connect_clients(3).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
-        // With a put every 800 ms, the fault comes after the sixth item, when a worker has broken.
+        // The sixth item is put at 5 * 800 ms, so a worker has broken before the fault comes.
         run.start_measuring_with_fault_at_ms(6_052).await;
         for _ in 0..ITEMS {
             jobs.put(1).await?;
@@ -157,7 +161,7 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
         while !jobs.queue.is_empty().await? {
             run.sleep_ms(200).await;
         }
-        ensure(jobs.queue.dead_letters().is_empty().await?, "good items are dead letters")
+        ensure(jobs.queue.dead_letters().is_empty().await?, "valid items were diverted to the dead letters")
     })
     .await
 }
@@ -195,11 +199,13 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
 }
 
 pub(super) async fn idle(run: &Run) -> Fallible {
-    wait_on_empty_queue(run, 60, async |queue| queue.take().await).await
+    let workers = 60;
+    wait_on_empty_queue(run, workers, async |queue| queue.take().await).await
 }
 
 pub(super) async fn polling(run: &Run) -> Fallible {
-    wait_on_empty_queue(run, 20, async |queue| queue.take_timeout(Duration::from_secs(1)).await).await
+    let workers = 20;
+    wait_on_empty_queue(run, workers, async |queue| queue.take_timeout(Duration::from_secs(1)).await).await
 }
 
 /// Lets workers wait at an empty queue for 20 s.
@@ -218,7 +224,7 @@ async fn wait_on_empty_queue<T>(
     };
     let all_workers = try_join_all(run.connect_clients(workers).await?.into_iter().map(worker));
     with_background(all_workers, async {
-        run.start_measuring_with_fault_at_ms(52).await;
+        run.start_measuring_with_fault_at_ms(EARLY_FAULT_MS).await;
         run.sleep_ms(20_000).await;
         Ok(())
     })
@@ -227,22 +233,23 @@ async fn wait_on_empty_queue<T>(
 
 /// While four items a second arrive, one worker after the other is killed and replaced.
 pub(super) async fn deploy(run: &Run) -> Fallible {
+    const MILLIS_PER_ITEM: usize = 20;
     let jobs = Jobs::new(run).await?;
-    let killed = Cell::new(0);
+    let killed_workers = Cell::new(0);
     let worker = async |(number, client): (usize, Client)| {
         let kill = async {
-            run.wait_until(|| killed.get() > number).await;
+            run.wait_until(|| killed_workers.get() > number).await;
             // Imitates a crash: the client stops without closing its session.
             _ = client.detach();
             Ok(())
         };
         // Works until `kill` returns. The replacement then works in a new session.
-        with_background(jobs.work(&client, 20), kill).await?;
-        jobs.work(&run.connect_client().await?, 20).await
+        with_background(jobs.work(&client, MILLIS_PER_ITEM), kill).await?;
+        jobs.work(&run.connect_client().await?, MILLIS_PER_ITEM).await
     };
     let all_workers = try_join_all(run.connect_clients(10).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
-        run.start_measuring_with_fault_at_ms(52).await;
+        run.start_measuring_with_fault_at_ms(EARLY_FAULT_MS).await;
         for round in 1..=10 {
             for _ in 0..12 {
                 jobs.put(1).await?;
@@ -254,7 +261,7 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
                 run.sleep_ms(50).await;
             }
             // Kills worker number `round - 1`.
-            killed.set(round);
+            killed_workers.set(round);
             // Lets the worker stop before the next put.
             run.sleep_ms(20).await;
         }
@@ -323,19 +330,19 @@ async fn pass_items<Q>(
     with_background(all_consumers, async {
         // The fault comes after the first few puts.
         run.start_measuring_with_fault_at_ms(302).await;
-        let mut puts = 0;
-        let mut stored = 0;
-        while stored < 30 {
-            let is_stored = put(&producer, &timestamped_item(run)).await? == Put::Done;
-            run.record_call_outcome(is_stored);
-            puts += 1;
-            stored += usize::from(is_stored);
+        let mut attempted_puts = 0;
+        let mut confirmed_puts = 0;
+        while confirmed_puts < 30 {
+            let is_confirmed = put(&producer, &timestamped_item(run)).await? == Put::Done;
+            run.record_call_outcome(is_confirmed);
+            attempted_puts += 1;
+            confirmed_puts += usize::from(is_confirmed);
             run.sleep_ms(100).await;
         }
-        run.wait_until(|| taken.get() >= stored).await;
-        // The item of each applied put was either taken or is still in the queue.
+        run.wait_until(|| taken.get() >= confirmed_puts).await;
+        // An unconfirmed put may have been applied too. So count the items, taken or still queued.
         let applied_puts = taken.get() + run.child_count(PATH).await?;
-        run.record_missing_writes(puts, applied_puts);
+        run.record_missing_writes(attempted_puts, applied_puts);
         Ok(())
     })
     .await

@@ -21,6 +21,11 @@ use zk_proto::{
 
 use crate::run::{Fallible, NodeBytes, Run, ensure};
 
+// Fault times, from the start of the measurement.
+const AT_START_MS: usize = 2;
+const MID_LOAD_MS: usize = 40;
+const MID_CHANGES_MS: usize = 450;
+
 pub(super) async fn large_cache(run: &Run, client: &Client) -> Fallible {
     load_cache(run, client, run.scaled(400), NodeBytes(60_000)).await
 }
@@ -32,33 +37,34 @@ pub(super) async fn small_cache(run: &Run, client: &Client) -> Fallible {
 
 async fn load_cache(run: &Run, client: &Client, children: usize, size: NodeBytes) -> Fallible {
     run.create_tree(children, size).await?;
-    run.start_measuring_with_fault_at_ms(40).await;
+    run.start_measuring_with_fault_at_ms(MID_LOAD_MS).await;
     let view = run.measure_wait(TreeCache::new(client, "/tree")?.synced()).await?;
     // The cache also contains `/tree` itself.
     ensure(view.len() == children + 1, "the cache lacks nodes")
 }
 
-/// All cached nodes grow from 1 kB to 100 kB. After a server restart, the cache first gets small
-/// replies, the `Stat`s, and must then read the large data of each changed node.
+/// All cached nodes grow from 1 kB to 100 kB. After a server restart, the cache reads each node's
+/// `Stat`, and then the data of the changed nodes. So large replies follow many small ones.
 pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
     let paths = run.create_tree(run.scaled(200), NodeBytes(1_000)).await?;
     let cache = TreeCache::new(client, "/tree")?;
     cache.synced().await?;
-    run.start_measuring_with_fault_at_ms(2).await;
+    run.start_measuring_with_fault_at_ms(AT_START_MS).await;
     let data = Bytes::from(vec![1; 100_000]);
     for path in &paths {
         run.unmetered_client.set_data(path, data.clone()).await?;
     }
-    let is_new = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
+    let is_updated = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
     // The last node was written last, so checking in reverse finds an outdated node sooner.
-    run.measure_wait(run.wait_until(|| paths.iter().rev().all(is_new))).await;
+    run.measure_wait(run.wait_until(|| paths.iter().rev().all(is_updated))).await;
     Ok(())
 }
 
+/// Loads a *release*, one published version of a configuration, with 200 settings of 60 kB.
 pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
     _ = ConfigReleases::new(&run.unmetered_client, "/config", RawSettings)?.publish(&published).await?;
-    run.start_measuring_with_fault_at_ms(40).await;
+    run.start_measuring_with_fault_at_ms(MID_LOAD_MS).await;
     let view = run.measure_wait(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
     ensure(view.value() == Some(&published), "the release differs from the published one")
 }
@@ -120,7 +126,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     let tree = TreeCache::new(client, "/tree")?;
     let children = ChildrenCache::new(client, "/tree")?;
     let node = NodeCache::new(client, LAST)?;
-    run.start_measuring_with_fault_at_ms(450).await;
+    run.start_measuring_with_fault_at_ms(MID_CHANGES_MS).await;
 
     let by_tree = async {
         let mut view = tree.synced().await?;
@@ -176,7 +182,7 @@ async fn follow_changes<V, T>(
     shows: impl Fn(&V, &String) -> bool,
 ) -> Fallible {
     let views = run.connect_clients(10).await?.iter().map(subscribe).collect::<Result<Vec<_>, _>>()?;
-    run.start_measuring_with_fault_at_ms(450).await;
+    run.start_measuring_with_fault_at_ms(MID_CHANGES_MS).await;
     for version in 0..5 {
         let text = format!("version {version}");
         let began = run.now();

@@ -1,7 +1,8 @@
 //! The application's side of a [`RandomRun`]: submits random requests, withdraws some, and removes
 //! watches.
 //!
-//! Each call is recorded in the *ledger*, which later checks the events of the session.
+//! Each call is recorded in the *ledger*, which later checks the events of the session. A *tag* is
+//! a number that the caller gives a request or watch, and that the session returns in its events.
 
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ impl RandomRun {
     }
 
     /// Draws a request's options. `root` replaces the session's chroot for that request.
-    fn options(&mut self, is_read: bool) -> SubmitOptions {
+    fn random_options(&mut self, is_read: bool) -> SubmitOptions {
         let root = self.rng.once_in(4).then(|| Chroot::new("/app").expect("a path"));
         let timeout = self.rng.once_in(4).then(|| Duration::from_millis(self.rng.below(5000) as u64));
         // A pinned request fails instead of being sent in a later session.
@@ -67,10 +68,11 @@ impl RandomRun {
     /// reply.
     pub(crate) fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
         let tag = self.new_tag();
-        let options = self.options(read.is_some());
+        let options = self.random_options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        // The session may batch reads whose caller declares a small maximum node size. Declaring
-        // one implies `resend`, so only reads with that option do it. Any small sizes would do.
+        // `submit_small` lets the session batch a read if `max_node_bytes` is small. Such a read
+        // may also be resent, so declare a small size only if the options allow resending. The
+        // sizes are arbitrary.
         let max_node_bytes =
             if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
@@ -80,7 +82,7 @@ impl RandomRun {
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
         let tag = self.new_tag();
-        let options = self.options(read.is_some());
+        let options = self.random_options(read.is_some());
         let path = self.server_path(&options, request.path());
         // The request and its watch share one tag.
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, options) {
@@ -101,7 +103,7 @@ impl RandomRun {
 
     /// Cancels a random pending request, which succeeds only if it has not been sent.
     pub(crate) fn withdraw_random(&mut self) {
-        // Pending credentials have no id, and cannot be withdrawn.
+        // A pending `add_auth` call has no request id, and cannot be withdrawn.
         let pending: Vec<_> =
             self.ledger.pending.iter().filter_map(|(tag, pending)| Some((*tag, pending.id?))).collect();
         if !pending.is_empty() {
@@ -110,8 +112,8 @@ impl RandomRun {
                 assert_eq!(withdrawn, tag);
                 self.ledger.on_withdraw(tag);
             } else {
-                // The request still gets its result. The ledger must know that a `Lost` may come
-                // from this withdrawal instead of a disconnect.
+                // The request was already sent. If it was waiting to be resent, it now fails with
+                // `RequestError::Lost`, and the ledger must not blame a disconnect for that.
                 self.ledger.withdrawn_too_late.insert(tag);
             }
         }
@@ -121,8 +123,8 @@ impl RandomRun {
         let watches: Vec<_> = self.ledger.watches.iter().map(|(tag, watch)| (*tag, watch.id)).collect();
         if !watches.is_empty() {
             let (tag, id) = self.rng.choose(&watches);
-            // `None` if the watch has fired or ended with its request, and the event is still in
-            // the queue.
+            // `unwatch` returns `None` if the watch has already fired or its request has failed.
+            // The ledger still lists such a watch until the caller polls that event.
             if let Some(removed_tag) = self.session.unwatch(id) {
                 assert_eq!(removed_tag, tag);
                 self.ledger.on_unwatch(tag);

@@ -40,8 +40,8 @@ pub(crate) struct Ensemble {
     zxid: i64,
     sessions: BTreeSet<i64>,
     next_session: i64,
-    /// A server before 3.9: it keeps one mode for each path, the last one set, and its events have
-    /// no transaction id.
+    /// Whether to imitate a server before 3.9, which keeps only the last watch mode set on each
+    /// path, and sends events without a zxid.
     pub(crate) is_before_3_9: bool,
     /// Whether the server that the client reaches is cut off from the quorum.
     pub(crate) is_partitioned: bool,
@@ -79,14 +79,14 @@ impl Connection {
         let has = |table: &WatchTable, modes: u8| table.get(path).is_some_and(|present| present & modes != 0);
         // A recursive watch does not count as a child watch: it gets no event when an unreadable
         // child is created or deleted.
-        let children = has(&self.child_watches, ONE_SHOT | PERSISTENT);
+        let has_child_watch = has(&self.child_watches, ONE_SHOT | PERSISTENT);
         match kind {
             WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONE_SHOT | PERSISTENT | RECURSIVE),
-            WatchKind::Child => children,
-            // The check is weaker for a persistent watch: a recursive watch on the same path is
-            // enough. A server before 3.9 cannot keep both modes for one path.
+            WatchKind::Child => has_child_watch,
+            // A recursive watch does count as a persistent watch, despite those missing events,
+            // because a server before 3.9 cannot keep both modes for one path.
             WatchKind::Persistent => {
-                let is_in_both_tables = has(&self.data_watches, PERSISTENT) && children;
+                let is_in_both_tables = has(&self.data_watches, PERSISTENT) && has_child_watch;
                 is_in_both_tables || has(&self.data_watches, RECURSIVE)
             }
             WatchKind::PersistentRecursive => has(&self.data_watches, RECURSIVE),
@@ -182,7 +182,8 @@ impl Ensemble {
         }
         let session = if is_resumed { request.session_id.0 } else { self.next_session };
         self.next_session += 1;
-        // Other servers do not know a session that starts on a server that is cut off.
+        // A session that starts during a partition cannot be resumed, because the other servers
+        // never learn of it.
         if !self.is_partitioned {
             self.sessions.insert(session);
         }
@@ -216,7 +217,8 @@ impl Ensemble {
             }
             OpCode::Ping | OpCode::Auth => Ok(Bytes::new()),
             OpCode::Sasl => Ok(record(&SetSaslResponse { token: Secret::from(b"go on".to_vec()) })),
-            // No caller looks at these replies.
+            // These operations are not modelled. An empty reply is enough, because the test never
+            // decodes it.
             OpCode::Multi | OpCode::Create | OpCode::CreateContainer | OpCode::CreateTtl => Ok(Bytes::new()),
             OpCode::GetAcl | OpCode::SetAcl | OpCode::Sync | OpCode::GetChildren => Ok(Bytes::new()),
             OpCode::Reconfig | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber => Ok(Bytes::new()),
@@ -338,31 +340,30 @@ impl Ensemble {
 
     fn remove_watches(&self, connection: &mut Connection, request: &RemoveWatchesRequest) -> Answer {
         let path = required_path(request.path.clone());
-        let all = ONE_SHOT | PERSISTENT | RECURSIVE;
+        let all_modes = ONE_SHOT | PERSISTENT | RECURSIVE;
         // Before 3.9, removing data or child watches removes the persistent modes too.
-        let removed_by_type = if self.is_before_3_9 { all } else { ONE_SHOT };
-        // The modes to remove from the data watches and from the child watches.
-        let (data, child) = match request.watcher_type {
-            WatcherType::Any => (all, all),
+        let removed_by_type = if self.is_before_3_9 { all_modes } else { ONE_SHOT };
+        let (data_modes, child_modes) = match request.watcher_type {
+            WatcherType::Any => (all_modes, all_modes),
             WatcherType::Data => (removed_by_type, 0),
             WatcherType::Children => (0, removed_by_type),
             WatcherType::Persistent if !self.is_before_3_9 => (PERSISTENT, PERSISTENT),
             WatcherType::PersistentRecursive if !self.is_before_3_9 => (RECURSIVE, RECURSIVE),
             _ => return Err(ErrorCode::MarshallingError),
         };
-        let had_data_watch = remove_modes(&mut connection.data_watches, &path, data);
-        let had_child_watch = remove_modes(&mut connection.child_watches, &path, child);
+        let had_data_watch = remove_modes(&mut connection.data_watches, &path, data_modes);
+        let had_child_watch = remove_modes(&mut connection.child_watches, &path, child_modes);
         if had_data_watch || had_child_watch { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
     fn set_watches(&self, connection: &mut Connection, received: &ReceivedRequest) -> Bytes {
-        let Zxid(relative) = received.relative_zxid();
+        let Zxid(seen_zxid) = received.relative_zxid();
         let lists = received.watch_paths();
         for (kind, paths) in
             [(WatchKind::Data, lists.data), (WatchKind::Exist, lists.exist), (WatchKind::Child, lists.child)]
         {
             for path in &paths {
-                self.restore_one_shot_watch(connection, kind, path, relative);
+                self.restore_one_shot_watch(connection, kind, path, seen_zxid);
             }
         }
         for (mode, paths) in
@@ -404,10 +405,10 @@ impl Ensemble {
             _ => connection.trigger_data_watches(path),
         };
         let zxid = if self.is_before_3_9 { NO_ZXID } else { self.zxid };
-        // The model hides the creation, deletion and data changes of an unreadable node. It never
-        // hides `NodeChildrenChanged`, even for that node's own children.
-        let is_unreadable = path::name(path) == UNREADABLE_NAME && kind != EventType::NodeChildrenChanged;
-        if is_watched && !is_unreadable {
+        // Withhold the creation, deletion and data changes of an unreadable node. The model never
+        // withholds `NodeChildrenChanged`.
+        let is_withheld = path::name(path) == UNREADABLE_NAME && kind != EventType::NodeChildrenChanged;
+        if is_watched && !is_withheld {
             connection.send(&event_frame(kind, path, zxid));
         }
     }

@@ -22,13 +22,14 @@ use zk_proto::{
     },
 };
 
-/// The end of the reply to an unknown operation: zxid -1, and the code of `Unimplemented`.
+/// The end of the reply to an unknown operation: zxid -1 in 8 bytes, and the error code
+/// `Unimplemented` (-6) in 4 bytes.
 const UNIMPLEMENTED_REPLY_TAIL: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xfa";
 
 /// A request that was accepted and has not ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingRequest {
-    /// `None` for credentials, because their replies may overtake others.
+    /// Used to check the order of replies. `None` for `add_auth`, whose reply may overtake others.
     pub(crate) id: Option<RequestId>,
     /// What it reads, and the path as the server names it.
     pub(crate) read: Option<(Read, String)>,
@@ -80,18 +81,23 @@ impl Watch {
     }
 }
 
-/// Changes of children that the session may not read. These are the one exception to the rule that
-/// an event precedes any reply that shows its change.
+/// Tracks children that the session may not read. If one is created or deleted, a reply may show
+/// the parent's new `pzxid` before the parent's watch fires. No other event may be late.
+///
+/// A server before 3.9 keeps one watch mode per path, so a recursive watch on `/a` replaces a child
+/// watch on `/a`. The recursive watch gets no events for unreadable children. So the server reports
+/// the change only once the session has set the child watch again.
 #[derive(Default)]
 pub(crate) struct UnreadableChildren {
     /// Transactions that only created or deleted such a child.
     pub(crate) zxids: BTreeSet<i64>,
-    /// Watches that still owe an event for a change that a reply has shown. None may be left at the
-    /// end of a run.
+    /// Watches that have not yet fired for a change that a reply has shown. The set must be empty
+    /// at the end of a run.
     pub(crate) overdue_watches: BTreeSet<u32>,
 }
 
-/// The caller's view of the session. Requests and watches are keyed by their tags.
+/// The caller's view of the session. Requests and watches are keyed by their *tags*, the numbers
+/// that the caller has given them.
 #[derive(Default)]
 pub(crate) struct Ledger {
     servers_are_honest: bool,
@@ -107,8 +113,8 @@ pub(crate) struct Ledger {
     last_answered: Option<RequestId>,
     /// Whether the session has ended, and no other has replaced it yet.
     pub(crate) ended: bool,
-    /// Whether a disconnect has failed a request with `Lost`. The session reports such failures
-    /// first, and the cause of the disconnect afterwards. So they are judged in `on_suspended`.
+    /// Whether a disconnect has failed a request with `Lost`. The session reports the cause of the
+    /// disconnect only afterwards, so `on_suspended` checks whether the failure was allowed.
     has_lost_request: bool,
     /// Whether a hostile server has replied `Unimplemented` at any time in this run. If so,
     /// `on_suspended` tolerates lost requests.
@@ -154,7 +160,7 @@ impl Ledger {
         self.removed.append(&mut self.recently_removed);
         assert!(
             self.awaiting_resync.is_empty() || !self.servers_are_honest,
-            "no resync for {:?}",
+            "watches got no `Resync` after a reconnect: {:?}",
             self.awaiting_resync
         );
     }
@@ -162,7 +168,7 @@ impl Ledger {
     /// Notes that another process continues the session, and numbers its requests and watches from
     /// the start.
     pub(crate) fn on_takeover(&mut self) {
-        assert!(self.ended, "the session must be detached before it moves");
+        assert!(self.ended, "the session must be detached before another process resumes it");
         self.ended = false;
         self.ended_watches.clear();
     }
@@ -177,7 +183,7 @@ impl Ledger {
     pub(crate) fn on_event(&mut self, event: Event<u32, u32>) {
         match event {
             Event::Reply { tag, result } => {
-                assert!(!self.ended, "a reply after the end");
+                assert!(!self.ended, "a reply arrived after the session had ended");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
                 // A request also fails with `Lost` if the caller withdraws it while it waits to be
@@ -213,14 +219,14 @@ impl Ledger {
 
     /// Asserts that a deliberate disconnect has lost no request.
     ///
-    /// A hostile server can force an exception. The session leaves a server that replies
-    /// `Unimplemented`. An honest one does so only on the first use of an operation, and the
-    /// session has no writes in flight then. A hostile one can do so at any time, so the session
-    /// cannot avoid losing writes.
+    /// The session also disconnects deliberately after an `Unimplemented` reply. An honest server
+    /// sends that reply only on the first use of an operation, when the session has no writes in
+    /// flight. A hostile server can send it at any time. Writes may then be lost, so the check is
+    /// skipped after such a reply.
     fn on_suspended(&mut self, cause: &DisconnectReason) {
         let is_deliberate = *cause == DisconnectReason::Left;
         if is_deliberate && !self.saw_hostile_unimplemented {
-            assert!(!self.has_lost_request, "left with requests in flight");
+            assert!(!self.has_lost_request, "a deliberate disconnect has lost a request");
         }
         // No `Resync` is due until the next connection.
         self.awaiting_resync.clear();
@@ -228,7 +234,7 @@ impl Ledger {
     }
 
     fn on_ended(&mut self) {
-        assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
+        assert!(self.pending.is_empty(), "the session ended with pending requests: {:?}", self.pending);
         // Reset everything except the fields that outlive a session.
         let Self {
             servers_are_honest,
@@ -299,10 +305,7 @@ impl Ledger {
             let only_children_differ = known.mzxid == shown.mzxid && known.pzxid != shown.pzxid;
             let is_unreadable_child = shown.pzxid.is_some_and(|zxid| self.unreadable_children.zxids.contains(&zxid));
             if only_children_differ && is_unreadable_child {
-                // In this one case, the event may follow the reply. A server before 3.9 keeps one
-                // watch mode per path, so a recursive watch on `/a` replaces a child watch on `/a`.
-                // The recursive watch gets no events for children that the session may not read.
-                // Such a change is reported only once the session has set the child watch again.
+                // The event may follow the reply; see `UnreadableChildren`.
                 self.unreadable_children.overdue_watches.insert(*tag);
             } else {
                 assert_eq!(known, shown, "{watch:?} missed a change of {path}");
@@ -312,26 +315,30 @@ impl Ledger {
 
     fn on_watch_event(&mut self, tag: u32, event: &WatchedEvent) {
         let kind = event.kind;
-        assert!(!self.removed.contains(&tag), "{tag} fired after its removal");
+        assert!(!self.removed.contains(&tag), "watch {tag} fired after its removal");
         if self.recently_removed.contains(&tag) {
             return;
         }
         let Some(watch) = self.watches.get_mut(&tag) else { panic!("{tag} is not an active watch") };
-        assert!(watch.is_set, "{tag} fired before its reply");
+        assert!(watch.is_set, "watch {tag} fired before its reply");
         self.unreadable_children.overdue_watches.remove(&tag);
         let needs_resync = self.awaiting_resync.remove(&tag);
         // A hostile server may refuse to restore a watch, which then ends without a resync.
-        let is_refused = kind == WatchedEventKind::Unsupported;
-        let may_skip_resync = is_refused && !self.servers_are_honest;
+        let is_unsupported = kind == WatchedEventKind::Unsupported;
+        let may_skip_resync = is_unsupported && !self.servers_are_honest;
         if !may_skip_resync {
-            assert_eq!(needs_resync, kind == WatchedEventKind::Resync, "{tag} got {kind:?}");
+            assert_eq!(
+                needs_resync,
+                kind == WatchedEventKind::Resync,
+                "watch {tag} got {kind:?}; `Resync` must come first after a reconnect, and at no other time"
+            );
         }
-        if !watch.kind.is_persistent() || is_refused {
+        if !watch.kind.is_persistent() || is_unsupported {
             self.ended_watches.extend(self.watches.remove(&tag).map(|watch| watch.id));
         } else {
-            // Forget the node's state, because its change is now reported. The event's path lacks
-            // the chroot, so match by suffix. That may forget too much (everything, for `/`), which
-            // only makes the check more lenient.
+            // Forget the node's state, because its change is now reported. Match by suffix, because
+            // the event's path (`/a`) lacks the chroot that the keys have (`/app/a`). Other nodes
+            // may match too, and all do for `/`. Forgetting them only skips some checks.
             watch.known_states.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
         }
     }
@@ -354,6 +361,6 @@ fn node_in_reply(pending: &PendingRequest, result: Result<Reply, RequestError>) 
         Read::Exists => reply.decode::<Exists<'_>>(),
         Read::Children => reply.decode::<GetChildren2<'_>>().map(|(_, stat)| stat),
     };
-    let stat = stat.expect("an honest server");
+    let stat = stat.expect("an honest server sends well-formed replies");
     Some((path, NodeState { mzxid: Some(stat.mzxid.0), pzxid: Some(stat.pzxid.0) }))
 }

@@ -2,7 +2,7 @@
 //!
 //! A request passes through `send_some_output` and `serve_some_frames`, and its reply through
 //! `receive_some_bytes`. Each moves a random amount. `open_link` and `serve_and_receive_all` inject
-//! no faults. The `ledger` sees the session's input too, to check the session's events against it.
+//! no faults. The `ledger` checks the session's events, and gets to see its input too.
 
 use bytes::{Buf, BytesMut};
 use zk_proto::{Instant, LinkId, Machine, Wants, wire::split_frame};
@@ -18,7 +18,7 @@ pub(crate) struct Link {
     pub(crate) connection: Connection,
     /// Sent, and not yet at the server.
     sent: BytesMut,
-    /// Arrived at the client.
+    /// Arrived at the client, and not yet consumed by the session.
     input: BytesMut,
 }
 
@@ -51,7 +51,9 @@ impl RandomRun {
         let Some(id) = self.wanted_link() else { return };
         let link = self.links.entry(id).or_default();
         for _ in 0..self.rng.choose(&[1, 3, 100]) {
-            let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
+            let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("a valid length") else {
+                break;
+            };
             self.ensemble.handle_frame(&mut link.connection, frame);
         }
     }
@@ -68,7 +70,8 @@ impl RandomRun {
             piece[at] ^= 1 << self.rng.below(8);
         }
         link.input.extend_from_slice(&piece);
-        // The ledger only searches for a byte pattern, so it may see unconsumed bytes twice.
+        // `link.input` may still hold bytes that the ledger has seen. That is harmless, because the
+        // ledger only notes whether the bytes contain an `Unimplemented` reply.
         self.ledger.on_input(&link.input);
         // Sometimes ignore `wants_input`, as a careless driver would.
         if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
@@ -92,7 +95,7 @@ impl RandomRun {
     pub(crate) fn serve_and_receive_all(&mut self) {
         let Some(id) = self.wanted_link() else { return };
         let link = self.links.entry(id).or_default();
-        while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") {
+        while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("a valid length") {
             self.ensemble.handle_frame(&mut link.connection, frame);
         }
         let outgoing = link.connection.outgoing.split();

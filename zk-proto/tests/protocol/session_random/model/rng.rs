@@ -2,14 +2,14 @@
 
 use zk_proto::split_mix;
 
-/// A source of random numbers: first the given bytes, then SplitMix64.
+/// A source of random numbers: first the bytes of a fuzzer's input, if any, and then SplitMix64.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
-    /// Whether the bytes are a fuzzer's input. If so, a run starts no further step once they are
-    /// used up. The step in progress finishes with pseudo-random numbers.
+    /// Whether `input` comes from a fuzzer. If so, a test run starts no further step once `input`
+    /// is used up. The step in progress finishes with pseudo-random numbers.
     pub(crate) is_fuzzed: bool,
     input: Vec<u8>,
-    /// How many of the bytes were used.
+    /// How many bytes of `input` were used.
     used: usize,
     state: u64,
 }
@@ -19,14 +19,14 @@ impl Rng {
         Self { is_fuzzed: false, input: Vec::new(), used: 0, state: seed }
     }
 
-    /// Returns the given bytes as random numbers, and pseudo-random ones when they are used up.
+    /// Creates a generator that takes its numbers from `bytes` until they are used up.
     pub(crate) fn from_input(bytes: &[u8]) -> Self {
         // Seed the generator with a hash of the input, so that the input determines the whole run.
         let state = bytes.iter().fold(bytes.len() as u64, |state, byte| state.rotate_left(8) ^ u64::from(*byte));
         Self { is_fuzzed: true, input: bytes.to_vec(), used: 0, state }
     }
 
-    /// Returns how many of the bytes are left.
+    /// Returns how many bytes of the input are left.
     pub(crate) fn left(&self) -> usize {
         self.input.len() - self.used
     }

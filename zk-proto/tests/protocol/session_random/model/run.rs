@@ -29,13 +29,14 @@ use super::{
 
 /// The paths that requests use. The last two are the roots: the real one, and the chroot `/app`.
 pub(crate) const PATHS: [&str; 8] = ["/a", "/b", "/a/x", "/a/y", "/a/x/deep", "/b/z", "/", "/app"];
-const NON_ROOT_PATHS: usize = PATHS.len() - 2;
+const NON_ROOT_PATH_COUNT: usize = PATHS.len() - 2;
 const STEPS: usize = 500;
 const MAX_ITERATIONS_UNTIL_IDLE: usize = 2_000;
 const MAX_ITERATIONS_UNTIL_CLOSED: usize = 200;
 
-/// How long the session must stay idle before the final checks. It covers a heartbeat, which shows
-/// that the link still works, and is due after a quarter of the 9 s session timeout.
+/// How long the session must stay idle before the final checks. This is long enough for a
+/// heartbeat, which shows that the link still works. One is due after 2.25 s, a quarter of the
+/// session timeout.
 const IDLE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,13 +159,13 @@ impl RandomRun {
     }
 
     fn advance_randomly(&mut self) {
-        let wait = match self.rng.below(6) {
+        let wait_ms = match self.rng.below(6) {
             0 => 0,
             1..4 => self.rng.below(100),
             4 => self.rng.below(3_000),
             _ => self.rng.below(20_000),
         };
-        self.now = self.now + Duration::from_millis(wait as u64);
+        self.now = self.now + Duration::from_millis(wait_ms as u64);
         self.run_timers();
     }
 
@@ -172,19 +173,19 @@ impl RandomRun {
     fn run_timers(&mut self) {
         self.session.handle_timeout(self.now);
         let next = self.session.poll_timeout();
-        assert!(next.is_none_or(|next| next > self.now), "due at {next:?} although it is {:?}", self.now);
+        assert!(next.is_none_or(|next| next > self.now), "the timer for {next:?} is still due at {:?}", self.now);
     }
 
     /// Returns the server-side path of a random node, inside or outside the chroot.
     fn random_non_root_path(&mut self) -> String {
         let root = self.rng.choose(&["", "/app"]);
-        format!("{root}{}", self.rng.choose(&PATHS[..NON_ROOT_PATHS]))
+        format!("{root}{}", self.rng.choose(&PATHS[..NON_ROOT_PATH_COUNT]))
     }
 
     /// Changes the tree, so that the session's watches fire. It does not matter if the write fails.
     fn write_as_other_client(&mut self) {
         let path = self.random_non_root_path();
-        let other = self.random_non_root_path();
+        let second_path = self.random_non_root_path();
         // Watch events go to the session's connection, or to a dummy if it has none.
         let mut dummy = Connection::default();
         let link = self.wanted_link();
@@ -198,16 +199,16 @@ impl RandomRun {
                 // Two changes in one transaction.
                 let _ = self.ensemble.set_data(connection, &path, b"both");
                 self.ensemble.reuse_last_zxid();
-                self.ensemble.set_data(connection, &other, b"both")
+                self.ensemble.set_data(connection, &second_path, b"both")
             }
             _ => {
                 // Create or delete a child that the session may not read.
                 let hidden = format!("{path}/{UNREADABLE_NAME}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
-                // A recursive watch gets no event for such a child. Before 3.9, it also replaces a
-                // child watch, which then fires only once the session has set it again. Tell the
-                // ledger to allow that delay.
+                // Let the ledger accept a late event for this change. Before 3.9, a recursive watch
+                // replaces a child watch on the same path, but misses unreadable children. The
+                // event then comes only once the session has set the child watch again.
                 self.ledger.unreadable_children.zxids.insert(self.ensemble.zxid());
                 changed
             }
@@ -223,14 +224,14 @@ impl RandomRun {
         let id = self.rng.choose(&known);
         let is_old_link = self.wanted_link() != Some(id);
         let past_time = Instant::from_nanos(self.now.as_nanos() / 2);
-        // Garbage on the current link would make an honest server hostile.
+        // With honest servers, the current link must carry only valid replies.
         let allows_garbage = is_old_link || self.behaviour == ServerBehaviour::Hostile;
         match self.choose_stale_call(is_old_link) {
             StaleCall::Timeout => self.session.handle_timeout(past_time),
             StaleCall::Connected => self.session.handle_connected(id, past_time),
             StaleCall::Disconnected => self.session.handle_disconnected(id, past_time),
             StaleCall::Transmit => {
-                assert!(self.session.poll_transmit(id, past_time).is_none(), "bytes for an old link");
+                assert!(self.session.poll_transmit(id, past_time).is_none(), "the session wrote to an old link");
             }
             StaleCall::Garbage if allows_garbage => self.receive_garbage(id, past_time),
             StaleCall::Garbage => {}
@@ -326,9 +327,10 @@ impl RandomRun {
             self.add_to_transcript(format_args!("{wants:?} {probe:?} {deadline:?} {numbers:?} {valid_until:?}"));
         }
         let limits = &self.session.config().limits;
-        // The session's own requests, such as `setWatches`, may exceed the limit. 100 is only a
-        // generous allowance for them.
-        assert!(in_flight <= limits.in_flight_requests + 100, "{in_flight} in flight");
+        // The session's own requests, such as `setWatches`, may exceed the limit. The allowance for
+        // them is generous, not exact.
+        let internal_request_allowance = 100;
+        assert!(in_flight <= limits.in_flight_requests + internal_request_allowance, "{in_flight} in flight");
         assert!(watches <= limits.watches);
     }
 
@@ -349,8 +351,8 @@ impl RandomRun {
     /// server unanswered, `close_and_check_for_leaks` reports it.
     fn run_until_idle(&mut self) {
         if self.behaviour == ServerBehaviour::Hostile {
-            // Only the random steps corrupt bytes, but the current link may still carry some. So
-            // start with a new one.
+            // No more bytes are corrupted from here on. Reconnect to discard any corrupted bytes
+            // that are still buffered on the current link.
             self.break_link();
         }
         let mut last_idle_link = None;
@@ -380,7 +382,7 @@ impl RandomRun {
         }
     }
 
-    /// Returns whether a writable server serves the session, and no request is open.
+    /// Returns whether a writable server serves the session, and no request is pending.
     fn is_idle(&self) -> bool {
         matches!(self.session.state(), State::Connected { read_only: false, .. })
             && self.ledger.pending.is_empty()
@@ -412,7 +414,7 @@ impl RandomRun {
 
     /// Checks that the server has every watch that the session needs, and no other.
     fn compare_watches(&self) {
-        let link = self.wanted_link().expect("a settled session has a link");
+        let link = self.wanted_link().expect("an idle session has a link");
         let connection = &self.links[&link].connection;
         assert_eq!(self.ledger.watched(), connection.watched(), "watched paths differ");
         for watch in self.ledger.watches.values() {
@@ -423,7 +425,7 @@ impl RandomRun {
         // must have arrived.
         assert!(
             self.ledger.unreadable_children.overdue_watches.is_empty(),
-            "no event for hidden children: {:?}",
+            "watches got no event for an unreadable child: {:?}",
             self.ledger.unreadable_children.overdue_watches
         );
     }

@@ -8,7 +8,7 @@ use zk_proto::{
 /// What a mechanism does on each connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Exchange {
-    /// Sends this many tokens, and ends with the answer to the last one.
+    /// Sends this many tokens. The server's reply to the last one completes the exchange.
     Tokens(u8),
     /// Leaves its only token to the application.
     Deferred,

@@ -121,7 +121,7 @@ pub(crate) fn reply(xid: i32, zxid: i64, err: ErrorCode, body: &[u8]) -> Bytes {
     frame(&[&header[..], body].concat())
 }
 
-/// Returns a complete watch event. The transaction id is −1 before 3.9.
+/// Returns a complete watch event. To imitate a server before 3.9, pass -1 as the `zxid`.
 pub(crate) fn event_frame(kind: EventType, path: &str, zxid: i64) -> Bytes {
     let event = WatcherEvent { event_type: kind, state: KeeperState::SyncConnected, path: Some(Text::from(path)) };
     reply(EVENT_XID, zxid, ErrorCode::Ok, &record(&event))

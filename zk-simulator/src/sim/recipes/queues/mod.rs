@@ -55,7 +55,8 @@ pub use plain::Queues;
 pub use work::WorkQueues;
 
 /// The choices for `keep_list_above`, the queue length above which a consumer reuses its child
-/// list. Simulated queues are short, so most of the values are low, and half of the draws give 0.
+/// list. Most are low, because simulated queues are short. 0 is listed twice to make it more
+/// likely.
 const KEEP_LIST_THRESHOLDS: [usize; 4] = [0, 0, 2, 100];
 
 /// How long a burst of takes lasts, and how often one begins.
@@ -83,8 +84,8 @@ enum TakeOutcome<T> {
 struct ProcessRecords {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
-    /// The waiting takes, by queue name. At rest, none may wait while its queue has an item for it.
-    /// A take is listed until it drops the guard that `add` has returned.
+    /// The queue name of each take that waits without a time limit. The final checks fail if a take
+    /// still waits although its queue has an item for it.
     waiting_takes: Registry<&'static str>,
     /// The sessions that each process has had, in order, by process number.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
@@ -122,8 +123,8 @@ impl ProcessRecords {
 
     /// Awaits `call`, which takes an item, or cancels it as `attempt` says. Counts the outcome.
     ///
-    /// `on_poll` lets a workload observe a take that waits without a limit, for example to count
-    /// its polls. So it runs only with `Attempt::Wait`, before each poll of `call`.
+    /// With `Attempt::Wait`, calls `on_poll` before each poll of `call`, for example so that the
+    /// workload can count the polls. Other attempts ignore `on_poll`.
     async fn run_take<T>(
         &self,
         task: &Task,
@@ -140,6 +141,7 @@ impl ProcessRecords {
                 until_phase(task, Phase::Leaving, cancel_after_polls(call, polls)).await.flatten()
             }
             Attempt::Wait => {
+                // The take stays in `waiting_takes` until this guard is dropped.
                 let _waiting = self.waiting_takes.add(task, queue);
                 until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
@@ -163,7 +165,8 @@ impl ProcessRecords {
 
 /// # Queues
 ///
-/// A `Task` is a simulated process with its client. `count` records that a run has reached a case.
+/// A `Task` is a simulated process with its client. `count` increments a coverage counter, which
+/// shows that a run has exercised a case.
 impl Task {
     /// Returns whether the client still takes items: until `Phase::Leaving` begins, or the client
     /// has ended.
@@ -231,27 +234,30 @@ impl Task {
                 break;
             }
         }
-        // Keep the client open: closing it would hide any ephemeral nodes that it has leaked.
+        // Keep the client open, because closing it would hide any ephemeral nodes that it has
+        // leaked.
         self.wait_for_shutdown().await;
     }
 }
 
-/// Checks what a put has reported. `nodes` is how many nodes were created for the item. A put
-/// that `may_duplicate` can fail after an earlier attempt has created a node.
+/// Checks that the outcome of a put agrees with the number of nodes created for the item `text`.
+///
+/// `may_duplicate` means that the put retries after an unknown outcome. An error then does not rule
+/// out a node, because an earlier attempt may have created one.
 fn check_put(
     text: &str,
     outcome: Option<&Result<Put, Error>>,
     may_duplicate: bool,
-    nodes: usize,
+    created_nodes: usize,
 ) -> Result<(), Violation> {
     let is_wrong = match outcome {
-        Some(Ok(Put::Done)) => nodes == 0,
-        Some(Ok(Put::Full)) => nodes > 0,
-        Some(Err(error)) => error.is_certainly_not_applied() && !may_duplicate && nodes > 0,
+        Some(Ok(Put::Done)) => created_nodes == 0,
+        Some(Ok(Put::Full)) => created_nodes > 0,
+        Some(Err(error)) => error.is_certainly_not_applied() && !may_duplicate && created_nodes > 0,
         // The outcome is unknown, or the put has not returned. Either way, it promises nothing.
         Some(Ok(_)) | None => false,
     };
-    ensure(!is_wrong, "put", || format!("{nodes} nodes were created for {text}, its put gave {outcome:?}"))
+    ensure(!is_wrong, "put", || format!("the put of {text} returned {outcome:?}, but created {created_nodes} nodes"))
 }
 
 /// Extracts an item's text, such as `<3-17>`, from the data of its node. The angle brackets set it
