@@ -77,7 +77,7 @@ pub(crate) fn drive<T, W: Clone>(
         }
         match dialer.turn(&mut pump, &mut session, now()) {
             Next::Wait { timeout, write: is_write_blocked, .. } => {
-                // This thread cannot wait for reading and writing at the same time, so it retries.
+                // `wait` wakes up only for input, so retry a blocked write after a short time.
                 let max_wait = if is_write_blocked { Duration::from_millis(10) } else { Duration::MAX };
                 wait(pump.streams().next(), timeout.unwrap_or(max_wait).min(max_wait))?;
             }

@@ -7,8 +7,8 @@ extern crate std;
 use core::cell::Cell;
 use std::sync::OnceLock;
 
-/// The names of all mistakes, by the workload that must notice them. `.ci/with-mistakes` fills
-/// it in.
+/// Pairs of a workload and the names of the mistakes that it must detect. `.ci/with-mistakes` fills
+/// in the list in its copy of this file.
 pub const MISTAKES: &[(&str, &[&str])] = &[];
 
 std::thread_local! {
@@ -16,7 +16,7 @@ std::thread_local! {
     static REACHED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The mistake that every thread makes, where several threads drive one client.
+/// The mistake that is selected for all threads, for tests in which several drive one client.
 static SELECTED_EVERYWHERE: OnceLock<&'static str> = OnceLock::new();
 
 fn static_name(name: &str) -> &'static str {
@@ -44,7 +44,7 @@ pub fn set_everywhere(name: &str) {
     assert_eq!(*SELECTED_EVERYWHERE.get_or_init(|| name), name, "another mistake is selected already");
 }
 
-/// Returns whether this thread has reached the place of the mistake since it was [`set`].
+/// Returns whether this thread has run the selected mistake's code since the last [`set`].
 pub fn was_reached() -> bool {
     REACHED.get()
 }

@@ -39,7 +39,7 @@ workloads! {
     LargeReads = "w5",
     /// Writes of 512 kB, 8 in flight.
     LargeWrites = "w5-writes",
-    /// One-shot watches on paths of their own, which then all fire.
+    /// Sets one-shot watches, each on a different path, and then fires them all.
     Watches = "w6",
     /// Idle sessions in one process.
     Idle = "w7",
@@ -51,13 +51,13 @@ workloads! {
     TlsLargeReads = "w9-big",
     /// [`LargeWrites`](Self::LargeWrites) over TLS.
     TlsLargeWrites = "w9-big-writes",
-    /// A tree of small nodes, until a cache contains all of it. Real servers only.
+    /// Loads a tree of small nodes into a cache. Real servers only.
     Tree = "tree",
     /// A thousand reads of different nodes in flight, single and batched. Real servers only.
     Bundles = "bundles",
     /// Small nodes that are created and deleted. Real servers only.
     Bulk = "bulk",
-    /// Operations of recipes among few and among many entries. Real servers only.
+    /// Compares the cost of recipe operations with few and with many entries. Real servers only.
     Growth = "growth",
     /// Reads that are sent at once, after an idle second. Real servers only.
     Burst = "burst",

@@ -6,8 +6,9 @@ use crate::{Args, Client, Latencies, SMALL_DATA, client::reads, next_node, print
 
 /// The session timeout with which the caller of [`run`] connects. It is this project's default.
 ///
-/// This project's client sizes its in-flight window by the replies that it received in the last
-/// sixteenth of the timeout (625 ms). So the window shrinks during the idle second before a burst.
+/// The value affects the result. This project's client limits its requests in flight, based on how
+/// many replies arrived in the last sixteenth of the timeout (625 ms). `IDLE` is longer than that,
+/// so each measured burst starts with a reduced limit.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 const IDLE: Duration = Duration::from_secs(1);

@@ -1,17 +1,19 @@
 //! The protocol between the runner and the programs of the workload `fleet`, in which many clients
 //! go through server restarts and outages. `Fleet.java` implements it too.
 //!
-//! `PROGRAM SERVERS SESSION_TIMEOUT_MS` runs the clients of a fleet, until stdin closes. It
-//! answers each line of stdin with a line of numbers:
+//! The runner starts a program as `PROGRAM SERVERS SESSION_TIMEOUT_MS`. Each of the program's
+//! clients caches a tree, registers itself, holds a lock, and reads and writes a node. The program
+//! runs until stdin closes, and answers each line of stdin with a line of numbers:
 //!
 //! | command | answer |
 //! |---|---|
-//! | `add` | the number of clients, after it has started another one |
+//! | `add` | starts another client, and answers with the number of clients |
 //! | `views` | for each client, the digest of the nodes that its cache's events have reported |
 //! | `caches` | for each client, the digest of the nodes in its cache; this takes longer |
-//! | `working` | how many clients hold their lock, and have no call that is a second old |
-//! | `counts` | locks lost, those presumed lost, failed calls, the slowest call in µs |
+//! | `working` | how many clients hold their lock, and have no call pending for a second or more |
+//! | `counts` | locks lost, how many were presumed lost, failed calls, the slowest call in µs |
 //!
+//! A lock is *presumed lost* if its holder gave it up because the session could have expired.
 //! `counts` resets the counters. A digest is the XOR of each node's [`hash`].
 
 /// The tree that each client caches.

@@ -49,12 +49,12 @@ impl Measurement {
         }
     }
 
-    /// Ends the measurement, and prints the cost of setting a watch. `resident` is the result of
-    /// [`resident_bytes`] before the watches were set.
-    pub fn print_watches(self, args: &Args, resident: u64) {
+    /// Ends the measurement, and prints the cost of setting a watch. `bytes_before` is the result
+    /// of [`resident_bytes`] before the watches were set.
+    pub fn print_watches(self, args: &Args, bytes_before: u64) {
         let (cpu, _) = self.end();
         print_metric("register_cpu_us", cpu.as_secs_f64() * 1e6 / args.operations as f64);
-        print_metric("bytes_per_watch", resident_bytes().saturating_sub(resident) as f64 / args.operations as f64);
+        print_metric("bytes_per_watch", resident_bytes().saturating_sub(bytes_before) as f64 / args.operations as f64);
     }
 
     /// Ends the measurement, and prints the cost of an event. One event is expected per operation,

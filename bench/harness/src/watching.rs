@@ -48,7 +48,8 @@ pub(crate) async fn rewatch<C: Client>(client: &C, args: &Args) {
     let watchers = set_watches(client, &paths).await;
     // Some clients reconnect at once only after a connection that has lasted for a while.
     C::sleep(CONNECTION_AGE).await;
-    // This later deadline catches a call that hangs.
+    // `wait_for_rewatch_ms` checks its timeout only between calls, so also guard against a call
+    // that hangs.
     give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, print_rewatch_failure);
     let measurement = Measurement::begin();
     client.start_write(DROP, b"").await;
@@ -94,7 +95,7 @@ async fn set_watches<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher>
     watchers
 }
 
-/// Ends the program after some time, because some clients wait for ever.
+/// Starts a watchdog that ends the program after `time`, because some clients wait for ever.
 fn give_up_after(time: Duration, print_failure: impl FnOnce() + Send + 'static) {
     thread::spawn(move || {
         thread::sleep(time);

@@ -18,7 +18,8 @@ use super::{
 pub(crate) struct ClientFacts {
     /// The requested session timeout.
     pub(crate) timeout: Duration,
-    /// How long programs wait for a write that a stalled server may still deliver.
+    /// The client setting `late_write_wait`: how long after a disconnect a stalled server is
+    /// assumed to be able to forward an unanswered write to the leader.
     pub(crate) late_write_wait: Duration,
     /// When this client's certificate expires, as Unix time.
     pub(crate) own_certificate_expiry: Option<Duration>,
@@ -92,10 +93,12 @@ fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     // Take the number of voters from the ensemble's configuration, or else count the probed ones.
     let voters = members.voters().unwrap_or_else(|| voting().count());
     let voters_down = voting().filter(|report| report.session.is_err()).count();
-    // A majority survives the loss of at most `(voters - 1) / 2` voters.
-    // Warn of the next failure only if the ensemble still runs. With one or two voters, the first
-    // failure has already stopped it.
-    let has_no_spare_voter = voters > 2 && serving > 0 && voters_down >= (voters - 1) / 2;
+    // Five voters keep a majority after two failures, three after one, and two after none.
+    let tolerated_failures = voters.saturating_sub(1) / 2;
+    // Warn of the next failure only if the ensemble still runs. If it tolerates no failure, the
+    // first one has already stopped it.
+    let may_still_run = tolerated_failures > 0 && serving > 0;
+    let has_no_spare_voter = may_still_run && voters_down >= tolerated_failures;
     if serving == 0 && reports.len() > 1 {
         let text = format!("none of {} servers serves a session", reports.len());
         let advice = "start enough servers for a majority, and check whether they reach each other";
@@ -140,6 +143,7 @@ fn split_finding(Split { first, others }: &Split) -> Finding {
     finding(Severity::Problem, "separate-ensembles", None, text, advice)
 }
 
+/// Reports a certificate that expires soon: that of `server`, or this client's if it is `None`.
 pub(super) fn expiry_finding(server: Option<&Server>, expiry: Duration, now: Duration) -> Option<Finding> {
     let left = expiry.saturating_sub(now);
     let severity = match left {
@@ -182,11 +186,12 @@ fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &m
     findings.push(finding(Severity::Note, "long-sync-limit", None, text, advice));
 }
 
-/// Reports if the two clocks that are furthest apart, of the servers and this machine, differ by
-/// too much. Each offset (`ahead_ms`) has a measurement error (`error_ms`), which is deducted.
+/// Compares the clocks of all servers and this machine, and reports the largest difference if it
+/// reaches `CLOCKS_APART_MS`. Each offset (`ahead_ms`) has a measurement error (`error_ms`), which
+/// is deducted.
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let of_server = |report: &ServerReport| Some((report.server.to_string(), report.clock?));
-    // The leader sets the times of writes, so the `ctime` of the probe's node shows its clock.
+    // `leader_clock` comes from the `ctime` of a node that `zk doctor` has created.
     let leader = |report: &ServerReport| Some(("the leader".to_string(), report.session.as_ref().ok()?.leader_clock?));
     let mut clocks: Vec<_> = reports.iter().filter_map(of_server).collect();
     clocks.extend(reports.iter().find_map(leader));
@@ -204,6 +209,7 @@ fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
 
 /// Checks values that should be the same on all servers.
 fn check_differences(reports: &[ServerReport], findings: &mut Vec<Finding>) {
+    // Keeps only the number of a version such as `3.8.4-9316c2a, built on …`.
     let version =
         |report: &ServerReport| Some(report.status.as_ref()?.version.split([' ', '-', ',']).next()?.to_string());
     if let Some(text) = difference(reports, "version", &version) {

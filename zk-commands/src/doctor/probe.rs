@@ -34,7 +34,7 @@ pub(crate) struct ServerReport {
     pub(crate) server: Server,
     /// How long each step of a new connection took.
     pub(crate) timings: Option<ConnectTimings>,
-    /// When the first of the server's certificates expires, as Unix time.
+    /// The earliest expiry among the server's certificates, as Unix time.
     pub(crate) certificate_expiry: Option<Duration>,
     /// Its session, or why there is none.
     pub(crate) session: Result<SessionReport, String>,
@@ -44,8 +44,8 @@ pub(crate) struct ServerReport {
     pub(crate) configuration: Option<Pairs>,
     /// The answer to `mntr`.
     pub(crate) metrics: Option<Pairs>,
-    /// The number of connections from the same address as this one. If several machines share an
-    /// address, this includes all of them.
+    /// How many connections the server has from this machine's IP address. If several machines
+    /// share an address, this includes all of them.
     pub(crate) connections_from_here: Option<usize>,
     pub(crate) clock: Option<ClockOffset>,
     /// The four-letter words that the server did not answer, and why.
@@ -63,7 +63,7 @@ pub(crate) struct SessionReport {
     pub(crate) is_read_only: bool,
     /// This server's copy of the ensemble's configuration.
     pub(crate) ensemble_config: Option<String>,
-    /// The read latency. It stands for that of heartbeats too, which the server handles like reads.
+    /// The read latency. Heartbeats take about as long, because the server handles them like reads.
     pub(crate) read: Measurement,
     pub(crate) sync: Measurement,
     /// `None` if no write was requested.
@@ -96,7 +96,8 @@ pub(crate) struct ClockOffset {
 }
 
 impl ClockOffset {
-    /// Compares the other clock with the times of this machine before and after it was read.
+    /// Computes the offset of a clock that showed `other_ms` at some moment between the local times
+    /// `before` and `after`.
     fn compare(other_ms: i64, before: Duration, after: Duration) -> Self {
         let before = millis(before);
         let after = millis(after);
@@ -224,7 +225,8 @@ impl ServerReport {
 /// Opens a session with only this server, and measures the time.
 pub(super) fn open_session(server: &Server, options: &Options) -> Result<(Client, Duration), Error> {
     let servers = ConnectString::new(Servers::new([server.clone()])?, Chroot::default());
-    // `Doctor::run` has already validated the options, so the error is only a placeholder.
+    // This fails only for invalid options, which `Doctor::run` has already rejected. `Error::Full`
+    // is an arbitrary value that satisfies the return type.
     let builder = session::builder(options, &servers, OnExpiry::End).map_err(|_| Error::Full)?;
     let start = Instant::now();
     let client = builder.connect().wait()?;
@@ -328,7 +330,8 @@ fn measure(times: usize, mut request: impl FnMut() -> Result<(), Error>) -> Meas
 fn no_session_reason(error: Error) -> String {
     match &error {
         Error::Connect(failure) => match &failure.servers[..] {
-            [(_, Some(cause))] => cause.clone(),
+            // The client has tried only one server.
+            [(_server, Some(cause))] => cause.clone(),
             _ => "it accepts connections but does not answer".into(),
         },
         _ => error.to_string(),

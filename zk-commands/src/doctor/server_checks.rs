@@ -13,11 +13,12 @@ use super::{
 /// The Java client sends this many heartbeats per session timeout. A reply that takes longer than
 /// the interval between two heartbeats endangers the session.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
-/// In the same network, servers answer a read in a tenth of this time.
+/// A median read latency of at least this is reported. In a local network, a read takes a tenth of
+/// this time.
 const SLOW_READ: Duration = Duration::from_millis(100);
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 const SLOW_CONNECT_STEP: Duration = Duration::from_secs(1);
-/// From this lag behind the leader on, reads return noticeably old data.
+/// A server that lags at least this far behind the leader returns noticeably old data.
 const NOTICEABLE_LAG: Duration = Duration::from_millis(250);
 const NEAR_LIMIT_PERCENT: i64 = 80;
 const LONG_PAUSE_MS: i64 = 1_000;

@@ -30,7 +30,7 @@ use crate::{
     tree::read_permission::ReadPermission,
 };
 
-/// The words of a command of `zk`.
+/// A `zk` command line without the program name, such as `["rm", "--", "/a"]`.
 type ZkCommand = Vec<OsString>;
 
 impl Line {
@@ -106,7 +106,8 @@ impl Line {
                     .output
                     .print_json_or_text(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
             }
-            // Without a limit, `delquota` is translated to `zk quota --delete`.
+            // Removes only the selected limits. A `delquota` without options removes the whole
+            // quota, and is translated to `zk quota --delete`.
             "delquota" if self.has_quota_limit() => {
                 let selected = quota::LimitSelection {
                     nodes: self.has_option("n"),
@@ -128,7 +129,7 @@ impl Line {
 
     fn get_config(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
         const PATH: &str = "/zookeeper/config";
-        // Without `-w`, the watcher is dropped, and reports nothing.
+        // The read always sets a watch, but the shell keeps the watcher only with `-w`.
         let (data, stat, watcher) = session.read(session.client.get_config().watch()).about(PATH)?;
         if self.has_option("w") {
             watches.add(PATH, WatchKind::Data, watcher);
@@ -138,7 +139,7 @@ impl Line {
         Ok(())
     }
 
-    /// Adds a persistent watch, and checks that the session may read what it covers.
+    /// Adds a persistent watch, and warns of watched nodes that it finds unreadable.
     fn add_watch(&self, session: &mut Session, watches: &mut Watches, path: &NodePath) -> Result<(), Failure> {
         let (mode, kind) = match self.option_value("m").map(str::to_uppercase).as_deref() {
             Some("PERSISTENT") => (AddWatchMode::Persistent, WatchKind::Persistent),
@@ -156,7 +157,7 @@ impl Line {
         Ok(())
     }
 
-    /// Returns the kind of watch that an option of `removewatches` selects.
+    /// Returns the kind of watch that an option of `removewatches` selects, or `None` for all.
     fn selected_watch_kind(&self) -> Option<WatchKind> {
         use WatchKind::{Children, Data, Persistent, Recursive};
         let kinds = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];

@@ -119,7 +119,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Parses a line. Returns `None` if it is not zkCli's.
+    /// Parses a line. Returns `None` if the shell should run it as a `zk` command instead.
     pub(crate) fn parse(words: &[OsString]) -> Result<Option<Self>, Failure> {
         let Some((name, rest)) = words.split_first() else { return Ok(None) };
         if let Some(syntax) = ZKCLI_ONLY.iter().find(|syntax| name == syntax.name) {
@@ -131,22 +131,24 @@ impl Line {
             Some("history" | "redo") => Err(Failure::usage("use the arrow keys or Ctrl-R for earlier lines")),
             _ => {
                 let syntax = SHARED.iter().find(|syntax| name == syntax.name);
-                Ok(syntax.and_then(|syntax| syntax.parse(rest)).filter(Self::is_invalid_for_zk))
+                Ok(syntax.and_then(|syntax| syntax.parse(rest)).filter(Self::uses_zkcli_only_syntax))
             }
         }
     }
 
-    /// Returns whether the `zk` command of the same name would reject the line.
-    fn is_invalid_for_zk(&self) -> bool {
-        let is_absolute = || self.argument_text(0).starts_with('/');
+    /// Returns whether this line of a `SHARED` command uses syntax that zkCli accepts and `zk` does
+    /// not.
+    fn uses_zkcli_only_syntax(&self) -> bool {
+        let has_absolute_path = || self.argument_text(0).starts_with('/');
         match self.name {
             // `zk create` has neither `-t` nor an ACL as its third argument.
             "create" => self.has_option("t") || self.arguments.len() == 3,
-            // In `zk`, `-s` takes the servers: `ls -s host:2181` is valid, but `ls -s /app` is not.
-            "ls" => self.has_option("w") || (self.has_option("s") && is_absolute()),
+            // `-s` means "stat" in zkCli, but "servers" in `zk`. The argument shows which is meant:
+            // `ls -s /app` is zkCli syntax, and `ls -s host:2181` is `zk` syntax.
+            "ls" => self.has_option("w") || (self.has_option("s") && has_absolute_path()),
             // Before 3.5, the version came after the data: `set /app text 3`. zkCli has only
             // absolute paths, so a line with a relative one is not zkCli's.
-            "set" if self.arguments.len() == 3 => is_absolute() && self.argument_text(2).parse::<i32>().is_ok(),
+            "set" if self.arguments.len() == 3 => has_absolute_path() && self.argument_text(2).parse::<i32>().is_ok(),
             // Without options, both syntaxes agree.
             _ => !self.options.is_empty(),
         }

@@ -112,8 +112,8 @@ impl OwnServer {
         match self {
             Self::Memory(server) => {
                 server.refuse_connections(true);
-                // Imitates the downtime: this cuts all connections, and stops sessions from
-                // expiring.
+                // Read-only mode stands in for the downtime, because entering it cuts all
+                // connections and stops sessions from expiring.
                 server.set_read_only(Some(ReadOnly::NoSessions));
                 // The scenario may have paused the server, which must run to close connections.
                 server.resume();

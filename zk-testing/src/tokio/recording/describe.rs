@@ -16,7 +16,7 @@ const OPERATIONS_SHOWN: usize = 3;
 pub(crate) struct Description {
     /// What a report shows.
     pub(crate) text: String,
-    /// The same without node data and versions. `explore` compares keys to check that a test is
+    /// `text` without node data and versions. `explore` compares keys to check that a test is
     /// repeatable, so a test may write data that differs in each run, such as the time.
     pub(crate) key: String,
 }
@@ -94,16 +94,16 @@ impl Description {
     fn push_multi(&mut self, op: OpCode, request: MultiRequest) {
         self.push_operation(op, None);
         let count = request.entries.len();
-        let mut shown_bytes = None;
+        let mut truncate_text_at = None;
         for (index, entry) in request.entries.into_iter().enumerate() {
             if index == OPERATIONS_SHOWN {
-                shown_bytes = Some(self.text.len());
+                truncate_text_at = Some(self.text.len());
             }
             self.push(if index == 0 { ": " } else { ", " });
             self.push_entry(entry.header.op, entry.body);
         }
-        if let Some(shown_bytes) = shown_bytes {
-            self.text.truncate(shown_bytes);
+        if let Some(truncate_text_at) = truncate_text_at {
+            self.text.truncate(truncate_text_at);
             self.text.push_str(&format!(" and {} more", count - OPERATIONS_SHOWN));
         }
     }

@@ -9,10 +9,14 @@ use std::fmt;
 /// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals. No
 /// session expires before its timeout has passed.
 ///
-/// Faults are injected at requests. Faults that need no request are also injected before each watch
-/// event, and at the first heartbeat of a client that has become idle. The only fault at
-/// `closeSession` is `Cut`. Requests that the library sends on a timer count as heartbeats: the
-/// periodic reads of recipes, and the `sync` of a client that holds a lock or another guard.
+/// Faults are injected at these points:
+///
+/// * At each request. The only fault at `closeSession` is `Cut`.
+/// * Before each watch event, and at the first heartbeat of a client that has become idle. Faults
+///   that act on a request, such as `Lost`, do not apply here.
+///
+/// Requests that the library sends on a timer count as heartbeats. These are the periodic reads of
+/// recipes, and the `sync` of a client that holds a lock or another guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
@@ -25,9 +29,11 @@ pub enum Fault {
     /// the session has expired.
     Expired,
     /// The server applies the request, and the client is paused for two session timeouts. It
-    /// gets the reply when its session has expired and other clients have moved on. A
-    /// [process](crate::tokio::Cluster::process) is paused as a whole, also at events and when
-    /// it is idle. Outside a process, tasks that do not wait for the client keep running.
+    /// gets the reply when its session has expired and other clients have moved on.
+    ///
+    /// If the client belongs to a [process](crate::tokio::Cluster::process), the whole process is
+    /// paused, and the pause can also begin at a watch event or while the client is idle.
+    /// Otherwise, tasks that do not wait for the client keep running.
     Paused,
     /// The server refuses the request with `ThrottledOp`, as an overloaded one does.
     Throttled,
@@ -38,12 +44,13 @@ pub enum Fault {
     /// That is 27 to 60 % of the session timeout, depending on when the client last heard from the
     /// server. Nothing is lost, and the order stays.
     Slow,
-    /// The connection is cut before the reply to a write, and the client's next server applies the
-    /// write only after the client is back: when it syncs or writes, or after 3 s.
+    /// The connection is cut before the reply to a write, and the client reconnects to a server
+    /// that has not applied the write yet. That server applies it when the client syncs or writes,
+    /// or after 3 s.
     LateCommit,
-    /// A read goes to a lagging server, which lacks the writes of the last 3 s that this client has
-    /// not seen yet. If there are several such writes, a second run hides only the newest. The
-    /// server catches up when the client syncs or writes, or after 3 s.
+    /// A read goes to a lagging server. That server hides the writes of the last 3 s, except those
+    /// that this client has already seen. If it hides several writes, an additional run hides only
+    /// the newest. The server catches up when the client syncs or writes, or after 3 s.
     Lagging,
     /// As [`Expired`](Self::Expired), but the session's ephemeral nodes stay for another session
     /// timeout, while the client has its next session. That happens when a leader expires a session
@@ -53,8 +60,9 @@ pub enum Fault {
     /// applied. It starts again a second later, while its former sessions still exist.
     Crashed,
     /// The whole ensemble is down for twice the longest session timeout: all clients lose their
-    /// connections and get no new ones, so all sessions expire. It also begins before each client's
-    /// first session. [Reliable](crate::tokio::Cluster::reliable) clients are spared.
+    /// connections and get no new ones, so all sessions expire. Unlike other faults, an outage is
+    /// also injected before each client's first session.
+    /// [Reliable](crate::tokio::Cluster::reliable) clients are spared.
     ///
     /// Only [`Explorer::with`](crate::tokio::Explorer::with) turns this fault on.
     Outage,
@@ -117,8 +125,8 @@ impl PointKind {
     }
 }
 
-/// A point at which a fault can be injected, such as request 3 of client 1. Each client counts each
-/// kind from 1.
+/// A point at which a fault can be injected, such as request 3 of client 1. Points are numbered
+/// from 1, separately for each client and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FaultPoint {
     pub(crate) client: usize,
@@ -148,8 +156,8 @@ pub(crate) struct FaultContext {
     /// Whether the request is `closeSession`.
     pub(crate) is_closing: bool,
     pub(crate) is_write: bool,
-    /// Whether the request repeats a recent one, and is not a write. This selects no fault; the
-    /// recording uses it to recognize a client that polls.
+    /// Whether the request repeats a recent one, and is not a write. Only `Recording` reads this,
+    /// to recognize a client that polls.
     pub(crate) is_repeated_read: bool,
     /// For a read, how many recent changes the client has not seen: 0, 1, or 2 for several.
     pub(crate) unseen_changes: usize,
@@ -167,6 +175,7 @@ pub(crate) struct Injection {
 /// Some faults are injected in two ways, in separate runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variant {
+    /// The default form, which every fault has.
     Basic,
     /// The fault begins after the request was applied, instead of before.
     AfterRequest,
@@ -175,14 +184,15 @@ pub(crate) enum Variant {
 }
 
 impl Variant {
-    /// Returns the candidate for a fault's second variant. `Injection::is_applicable` rejects it if
-    /// the fault has only one.
+    /// Returns the variant to try besides `Basic`. For faults that have only `Basic`, this returns
+    /// `AfterRequest`, which `Injection::is_applicable` then rejects.
     fn second_of(fault: Fault) -> Self {
         if fault == Fault::Lagging { Self::OneChangeBehind } else { Self::AfterRequest }
     }
 }
 
-/// Ends the name of any variant but `Basic`.
+/// Marks the second variant in a run's name, as in `c1r3-slow-after`. `OneChangeBehind` uses the
+/// same suffix as `AfterRequest`.
 const SECOND_VARIANT_SUFFIX: &str = "-after";
 
 impl Injection {

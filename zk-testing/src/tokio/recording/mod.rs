@@ -6,6 +6,9 @@
 //! Each request, watch event or reconnect becomes a *step*: one line of the run's report. A step at
 //! which a fault can be injected is a *fault point*. For example, the run's [`FaultPlan`] may say:
 //! at request 3 of client 1, lose the reply.
+//!
+//! A run fails if it has too many fault points, which indicates an endless retry loop. A watchdog
+//! also polls the number of steps, to detect a run that has stalled in real time.
 
 mod describe;
 mod fault;
@@ -76,7 +79,7 @@ impl Step {
 pub(super) struct LastingFault {
     pub(super) fault: Fault,
     pub(super) ends: Duration,
-    /// When its client has had the time to reconnect and to catch up.
+    /// When the affected client should have reconnected and caught up.
     pub(super) recovered: Duration,
 }
 
@@ -115,11 +118,11 @@ struct Log {
     steps: Vec<Step>,
     /// The number of fault points that count toward `Recording::fault_point_limit`.
     counted_points: usize,
-    /// Until then, polling does not count toward `fault_point_limit`. It is a generous bound on
-    /// when clients have recovered from all faults so far.
+    /// The time by which clients should have recovered from all faults so far, with a wide margin.
+    /// Until then, repeated reads do not count toward `fault_point_limit`.
     polling_allowed_until: Duration,
-    /// For a report's advice, if the test failed before a client had recovered. Affects no limit.
-    lasting: Vec<LastingFault>,
+    /// Used only by the report, to point out that the test failed before a client had recovered.
+    lasting_faults: Vec<LastingFault>,
     /// The names of the simulated processes (`Cluster::process`).
     process_names: Vec<String>,
 }
@@ -131,12 +134,13 @@ impl Log {
     }
 }
 
+/// Tracks a client's idle periods, so that only the first heartbeat of each is a fault point.
 #[derive(Clone, Copy, Default)]
 enum Activity {
     /// The client has sent no request yet, or its current idle period is already a fault point.
     #[default]
     Idle,
-    /// The next later heartbeat begins an idle period.
+    /// The first heartbeat after the time `last_request` will begin an idle period.
     Active { last_request: Duration },
 }
 
@@ -168,8 +172,8 @@ impl Recording {
         fault_point_limit: usize,
         prints_panics: bool,
     ) -> Arc<Self> {
-        // A planned outage may begin at a first connect. That must then be a fault point, even
-        // without `explores_outages`.
+        // An outage can begin at a client's first connect. So first connects are fault points if
+        // `explore` tries outages, or if this run's plan contains one.
         let plans_outage = plan.injections.iter().any(|injection| injection.fault == Fault::Outage);
         Arc::new(Self {
             records_first_connects: explores_outages || plans_outage,
@@ -231,22 +235,23 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Exempts polling from the fault point limit for `time`, within which clients recover from a
-    /// fault that begins now. If an earlier fault has not healed yet, the two times add up.
-    pub(super) fn allow_polling(&self, time: Duration) {
+    /// Exempts repeated reads from the fault point limit for `recovery_time`, because clients may
+    /// poll while they recover from a fault. If an exemption is still running, this extends it.
+    pub(super) fn allow_polling(&self, recovery_time: Duration) {
         let mut log = self.log();
-        log.polling_allowed_until = log.polling_allowed_until.max(self.elapsed()) + time;
+        log.polling_allowed_until = log.polling_allowed_until.max(self.elapsed()) + recovery_time;
     }
 
-    /// Records for the report a fault that begins now, and how long its client needs after it.
+    /// Records a fault that begins now and lasts for `duration`. Its client then needs `recovery`
+    /// to reconnect and catch up.
     pub(super) fn add_lasting_fault(&self, fault: Fault, duration: Duration, recovery: Duration) {
         let ends = self.elapsed() + duration;
-        self.log().lasting.push(LastingFault { fault, ends, recovered: ends + recovery });
+        self.log().lasting_faults.push(LastingFault { fault, ends, recovered: ends + recovery });
     }
 
     /// Returns the fault that ends last.
     pub(super) fn lasting_fault(&self) -> Option<LastingFault> {
-        self.log().lasting.iter().copied().max_by_key(|lasting| lasting.ends)
+        self.log().lasting_faults.iter().copied().max_by_key(|lasting| lasting.ends)
     }
 
     pub(super) fn add_process(&self, name: &str) {
@@ -346,7 +351,7 @@ impl Recording {
         matches!(self.log().client_mut(client).activity, Activity::Active { .. })
     }
 
-    /// Records a watch event. Returns its fault.
+    /// Records a watch event, and returns the fault to inject before it, if any.
     pub(super) fn record_event(&self, client: usize, context: FaultContext, frame: Decoder) -> Option<Injection> {
         self.add_fault_point(&mut self.log(), client, PointKind::Event, context, describe::event(frame))?.fault
     }
@@ -391,19 +396,19 @@ impl Recording {
         Some(Recorded { step: self.push(log, step)?, fault })
     }
 
-    /// The limit is meant to catch endless retries, so it ignores two harmless cases:
+    /// Returns whether a fault point counts toward `fault_point_limit`. The limit is meant to catch
+    /// endless retries, so it ignores two harmless cases:
     ///
     /// * A client polls until a fault has healed.
-    /// * In the first run, a client that is exempt from faults (`Cluster::reliable`) prepares or
-    ///   checks the test. It may need many requests for that.
+    /// * In a run without faults, a fault-exempt client (`Cluster::reliable`) sends many requests
+    ///   to set up the test or to check its result.
     ///
-    /// Later runs do not need the second exception. `explore` raises their limit by twice the first
-    /// run's steps, which leaves room for those requests.
+    /// Runs with faults do count those requests. Their limit has room for them, because `explore`
+    /// raises it by twice the number of steps in the first run.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
         let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.polling_allowed_until;
-        // `explore` begins with a run without faults.
-        let is_first_run = self.plan.injections.is_empty();
-        let is_test_setup = context.is_fault_exempt && is_first_run;
+        let is_run_without_faults = self.plan.injections.is_empty();
+        let is_test_setup = context.is_fault_exempt && is_run_without_faults;
         !is_waiting_for_recovery && !is_test_setup
     }
 

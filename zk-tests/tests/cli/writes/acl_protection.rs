@@ -5,10 +5,10 @@
 //! could not create the child. So `zk` adds a *temporary entry* for eve to the ACL, and removes it
 //! at the end.
 //!
-//! An import writes its root alone, then the other nodes, and last the final ACLs, children first.
-//! A leaf needs no temporary entry.
+//! An import first writes its root in a request of its own, and then the other nodes. Last, it
+//! removes the temporary entries, from children before parents. A leaf never needs such an entry.
 //!
-//! `ok` asserts that a command succeeds without a warning.
+//! `ok` asserts that a command succeeds without a warning. Messages of `zk` call an ACL a "list".
 
 use super::{
     AUTH_AS_BOB, AUTH_AS_EVE, AUTH_AS_SUPER, ReplyAction, acl_of, connect_as, full_access_for, proxy_with_reply_hook,
@@ -39,7 +39,7 @@ fn no_temporary_entry_is_added_if_the_acls_allow_the_copy() {
 }
 
 #[test]
-fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
+fn nodes_whose_acls_exclude_the_importer_are_imported_in_any_order() {
     // More than a write batch of other nodes separates `/a` from its descendants in the export.
     let leaves: Vec<_> = (0..1100).map(|number| format!("/n{number}")).collect();
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
@@ -75,12 +75,12 @@ fn the_scheme_auth_means_only_the_credentials_of_the_command() {
 }
 
 #[test]
-fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
+fn an_interrupted_import_leaves_extra_access_only_for_the_importer() {
     let (server, zk) = server_with_super_user_and_quotas();
     let server = Arc::new(server);
-    let watched = server.clone();
+    let server_in_hook = server.clone();
     // The hook runs after the server has applied a request, before `zk` gets the reply.
-    let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/t/a") {
+    let proxy = proxy_with_reply_hook(server.address(), move |_| match server_in_hook.get("/t/a") {
         Some(_) => ReplyAction::DisconnectPermanently,
         None => ReplyAction::Forward,
     });
@@ -110,10 +110,14 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     zk.run_with_stdin("import /t", export("old", "bob").to_string()).ok();
     let server = Arc::new(server);
     let app = full_access_for("app");
-    let watched = server.clone();
+    let server_in_hook = server.clone();
     let proxy = proxy_with_reply_hook(server.address(), move |_| {
         // Make the import fail if `app` is missing from the ACL after any request.
-        if acl_of(&watched, "/t").contains(&app) { ReplyAction::Forward } else { ReplyAction::DisconnectPermanently }
+        if acl_of(&server_in_hook, "/t").contains(&app) {
+            ReplyAction::Forward
+        } else {
+            ReplyAction::DisconnectPermanently
+        }
     });
 
     let line = format!("{AUTH_AS_BOB} import --overwrite /t");
@@ -144,8 +148,9 @@ fn the_example_in_the_help_keeps_nodes_protected() {
     zk.ok(&format!("create /app password --acl {}", full_access_for("bob")));
     let help = zk.ok("--help");
     let example = help.lines().find_map(|line| line.trim().strip_prefix("zk export ")).unwrap();
+    let (arguments, _output_file) = example.split_once('>').unwrap();
 
-    let export = zk.ok(&format!("{AUTH_AS_BOB} export {}", example.split_once('>').unwrap().0));
+    let export = zk.ok(&format!("{AUTH_AS_BOB} export {arguments}"));
     zk.run_with_stdin("import /copy", export).ok();
 
     zk.run("get /copy").fails(exit::NO_AUTH, &[]);
@@ -233,9 +238,9 @@ fn a_command_that_opens_a_protected_node_says_so() {
 
 #[test]
 fn import_warns_of_open_nodes_below_a_protected_parent() {
-    for exists in [false, true] {
+    for parent_exists in [false, true] {
         let (server, zk) = server_with_super_user_and_quotas();
-        if exists {
+        if parent_exists {
             zk.ok(&format!("create /t old --acl {}", full_access_for("bob")));
         }
         let export = json!([secret_node("/"), { "path": "/a" }, { "path": "/b" }]).to_string();

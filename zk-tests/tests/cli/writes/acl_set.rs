@@ -6,7 +6,8 @@
 //! * It covers the whole tree, with `-R /`.
 //! * It locks the caller out, by removing the `ADMIN` permission (`a`) needed to undo the change.
 //!
-//! `ok` asserts that a command succeeds without a warning, and returns its output.
+//! `ok` asserts that a command succeeds without a warning, and returns its output. Messages of `zk`
+//! call an ACL a "list".
 
 use super::*;
 
@@ -35,7 +36,7 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
 }
 
 #[test]
-fn a_terminal_is_asked_once_before_any_change() {
+fn on_a_terminal_the_user_is_asked_once_before_any_change() {
     if skip::without_program("script") {
         return;
     }
@@ -67,7 +68,7 @@ fn the_server_decides_whether_an_acl_is_valid_or_locks_the_caller_out() {
 }
 
 #[test]
-fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
+fn a_caller_with_only_admin_can_make_a_tree_readable_again() {
     on_each_server("acl-repair", |zk| {
         zk.run_with_stdin("shell", "create -p /t/a/b/c\ncreate /t/d\nacl set -R /t world:anyone:a").ok();
         // The caller now lacks `READ`. An ACL for eve would not let it list the children either, so
@@ -87,8 +88,8 @@ fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
     });
 }
 
-/// After a lost reply, `zk` resends the `setACL`. The server may refuse that because it has applied
-/// the first one. `zk` then reads the ACL to find out.
+/// After a lost reply, `zk` resends the `setACL`. If the first request was applied, the second may
+/// fail with `NoAuth` or `BadVersion`. `zk` then reads the ACL to see whether it was set.
 #[test]
 fn acl_set_continues_after_a_disconnect() {
     struct Case<'a> {
@@ -171,7 +172,7 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
 #[test]
 fn writes_in_flight_at_a_disconnect_are_all_counted() {
     let (server, zk) = in_memory();
-    // Any number will do that puts many writes in flight at once.
+    // Enough children that many `setACL` requests are in flight at once.
     let children = Vec::from_iter((0..300).map(|number| format!("create /a/{number}\n")));
     zk.run_with_stdin("multi", format!("create /a\n{}", children.concat())).ok();
     server.cut_after(OpCode::SetAcl);

@@ -10,7 +10,7 @@
 use super::*;
 
 #[test]
-fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
+fn an_import_guesses_counters_from_sequence_numbers_but_not_from_hashes_or_times() {
     struct Case {
         parent: &'static str,
         name: &'static str,
@@ -50,9 +50,9 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
     let check_export_and_import = |zk: &Zk| {
         let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
         let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
-        // Two traps for the export. The phone number only looks like a sequence number. And
-        // counters are computed from `cversion`, which ClickHouse Keeper also raises for each `set`
-        // of a child.
+        // Neither of these may raise an exported counter. The phone number has ten digits, like a
+        // sequence number. On ClickHouse Keeper, each `set /t/r` raises the `cversion` of `/t`,
+        // from which the export computes the counter.
         let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
@@ -63,7 +63,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         // An import of the plain export would have to guess counters from names. It would take the
         // phone number for a sequence number, which needs too many steps.
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
-        // It could guess the counter of `/t/r` from the remaining child, but `/t/q` has none.
+        // The remaining child of `/t/r` reveals its counter, but `/t/q` has no child left.
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
 
         // With `--counters`, the only warning is about the data version that `set` has raised.
@@ -89,19 +89,19 @@ fn an_invalid_counter_changes_nothing() {
     assert!(server.get("/t").is_none());
 }
 
-/// Returns a server on which `/t/lock` has no children and the counter `acquisitions`, and `/t/q`
+/// Returns a server on which `/t/lock` has no children and the counter `lock_counter`, and `/t/q`
 /// has one child, with the sequence number 9.
-fn with_lock_and_queue(acquisitions: i32) -> (TestServer, Zk) {
+fn with_lock_and_queue(lock_counter: i32) -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /t/lock\ncreate /t/q").ok();
-    server.set_sequence("/t/lock", acquisitions);
+    server.set_sequence("/t/lock", lock_counter);
     server.set_sequence("/t/q", 9);
     zk.ok("create -s /t/q/item-");
     (server, zk)
 }
 
 #[test]
-fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
+fn a_counter_above_the_step_limit_is_reported_by_the_export_and_skipped_by_the_import() {
     // This counter needs more steps than the default `--max-counter-steps` allows.
     let (_server, zk) = with_lock_and_queue(1_000_100);
 
@@ -115,7 +115,7 @@ fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
 }
 
 #[test]
-fn counters_with_children_come_first_and_the_advised_run_finishes_the_others() {
+fn an_import_restores_counters_of_nonempty_nodes_first_and_the_rest_in_a_second_run() {
     let (_server, zk) = with_lock_and_queue(5);
     let backup = zk.ok("export --counters /t");
     let advice = "--overwrite --max-counter-steps 5 ";
@@ -136,7 +136,8 @@ fn every_command_warns_if_a_counter_stays_below_a_childs_number() {
     let backup = temp_file("queue-backup", zk.ok("export --counters /t").as_bytes());
     // `upload` needs the tree as a directory.
     zk.ok(&format!("download /t {backup}.d"));
-    // Only the first command is meant to restore counters, so the others succeed with a warning.
+    // Each command copies the child with the number 9, but does not advance the counter past it.
+    // Only the first was asked to restore counters, so it fails. The others succeed with a warning.
     for (line, code) in [
         (&*format!("import /u {backup} --max-counter-steps 0"), exit::COUNTER_SKIPPED),
         (&format!("import /u {backup} --no-counters"), 0),
@@ -191,8 +192,8 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             let stderr = stderr_of_success(zk.run(&format!("export {option} /t")));
 
             assert!(stderr.contains("/t/brokers/seqid: an import does not restore the data version"), "{stderr}");
-            // The version note ends by counting `/t/config` as "1 other node". The quota note
-            // follows, and ignores `/other`, which is outside the tree.
+            // This text spans two notes. The one on versions ends with "1 other node", which means
+            // `/t/config`. The one on quotas omits `/other`, which is outside the exported tree.
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
         assert_eq!(zk.run("export --acl --counters /t").stdout_text(), export_before_changes);
@@ -200,14 +201,13 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
         zk.ok("export /t");
         assert!(
             !stderr_of_success(zk.run("export --acl /t/brokers/seqid")).contains("quota"),
-            "that quota is above the tree"
+            "the export must not report the quota of an ancestor"
         );
     });
 }
 
 const OPEN: &str = "world:anyone:cdrwa";
-/// Part of the advice for a second run: the steps that `/log` needs, and who may take them "before
-/// programs use the tree".
+/// An excerpt from the import's warning that a second run needs 20 steps and other credentials.
 const CREDENTIALS_ADVICE: &str = "--max-counter-steps 20 and the credentials of digest:bob or the super user before";
 
 /// Returns an export of `/log`, whose counter is 20, and `/other`.
@@ -234,12 +234,13 @@ fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) ->
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     let bob = full_access_for("bob");
     for export in [
-        // She cannot create and delete the children that advance the counter.
+        // Eve cannot create and delete the children of `/log` that advance the counter.
         export_with_acls(&[&bob, "world:anyone:r"], OPEN),
-        // She can, but without `a` (admin), the server hides Bob's password hash from her. The ACL
-        // then seems to differ from the file's, and she may not set it.
+        // Eve can advance the counter, but lacks `a` (admin), so the server hides Bob's password
+        // hash from her. The ACL of `/log` then seems to differ from the export's, and she may not
+        // set it.
         export_with_acls(&[&bob, "world:anyone:cdr"], OPEN),
-        // She cannot read `/other` to see that it is up to date.
+        // Eve cannot read `/other` to see that it is up to date.
         export_with_acls(&[OPEN], &bob),
     ] {
         let (server, zk) = in_memory();
@@ -258,7 +259,8 @@ fn import_warns_early_if_a_second_run_needs_other_credentials() {
 fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
     let bob = full_access_for("bob");
     for export in [
-        // With `a` (admin), Eve can grant herself the rest. `/other` only has to be readable.
+        // With `a` (admin) on `/log`, Eve can grant herself the missing permissions. `/other` only
+        // has to be readable.
         export_with_acls(&[&bob, "world:anyone:a"], "world:anyone:r"),
         export_with_acls(&[&bob, &full_access_for("eve")], OPEN),
         // Unlike in the previous test, `cdr` suffices, because this ACL has no hash to hide.

@@ -23,7 +23,8 @@ fn a_dry_import_prints_each_kind_of_change() {
         assert_eq!(import("--dry-run --overwrite /t").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
         // Without `--overwrite`, the existing nodes are a conflict.
         import("-n /t").fails(exit::CONFLICT, &["node exists"]);
-        // An import raises a counter by one per step, so one step cannot reach 7.
+        // An import raises a counter by creating and deleting a child, which is one *step*. The
+        // counter of `/t/new` needs 7 steps.
         import("-n --overwrite --max-counter-steps 1 /t").exits_with(
             exit::COUNTER_SKIPPED,
             changes,
@@ -70,8 +71,8 @@ fn a_dry_run_refuses_the_arguments_that_the_real_run_refuses() {
     zk.ok("create -p /t/a");
     at_other.ok("create /kept");
     let before = server.dump("/");
-    // The mistakes: a final slash, which may come from an unset variable; a negative version; and
-    // mirroring over the root of an ensemble that has other nodes.
+    // `zk` refuses a negative version, and a final slash, which may come from `/t/$UNSET`. It
+    // refuses the last line because mirroring over the other ensemble's root would delete `/kept`.
     for line in [
         "acl set -R /t/ world:anyone:ra",
         "acl set --version=-1 /t world:anyone:ra",

@@ -18,8 +18,8 @@ const EXPORT_FAILED: &str = "an error message";
 fn the_joined_exports_of_each_release_are_imported() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");
     for release in ["b406eb0", "6a56e9e", "ad585795", "acb670b1", "cbbb3e25", "f82d07eb", "04cd2c54"] {
-        // Only the export on a terminal was made with `--acl`. From the other one, `/t/protected`
-        // gets the default ACL.
+        // Each release exported twice: to a file without `--acl`, and to a terminal with `--acl`.
+        // Without that option, `/t/protected` is imported with the default ACL.
         for (output, acl) in [("file", "world:anyone:cdrwa"), ("terminal", "world:anyone:ra")] {
             let (server, zk) = in_memory();
             let file = format!("{folder}/{release}-{output}.txt");
@@ -35,8 +35,9 @@ fn the_joined_exports_of_each_release_are_imported() {
     }
 }
 
-/// An export normally warns that an import does not restore data versions. Nearly every tree has
-/// such versions, so this note would make nearly every joined export invalid JSON for other tools.
+/// An export normally warns that an import does not restore data versions. `zk` omits this note if
+/// stderr and stdout go to the same place. Nearly every tree has a version above 0, so the note
+/// would make nearly every joined export invalid JSON for other tools.
 #[test]
 fn joined_outputs_omit_the_advice_on_versions() {
     let (_server, zk) = in_memory();
@@ -71,7 +72,8 @@ fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let stored = crate::server_files::fixture_dir("3.8.0");
     let copy = crate::server_files::empty_folder("joined");
     let run = |script: &str| zk.run_in_bash(&format!("cd '{}' && {script}", copy.display()));
-    // Damage the newest snapshot. An older one and the logs still give the whole tree.
+    // `zk snapshot --export` reads a server's data files. Damage the newest snapshot among them. An
+    // older one and the logs still give the whole tree.
     run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
     let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
 
@@ -100,7 +102,7 @@ fn a_note_is_removed_at_any_byte() {
 #[test]
 fn data_that_looks_like_a_note_is_kept() {
     let (_server, zk) = in_memory();
-    // The last case is longer than the 64 KiB that `zk` searches at the end of each line.
+    // `zk` looks for a note only in the last 64 KiB of a line. The last case is longer than that.
     for data in [NOTE, NOTE.trim_end(), "zk: warning: x", &NOTE.repeat(5000)] {
         zk.run_with_stdin("import --overwrite /t", format!("{:#}", json!([{ "path": "/", "data": data }]))).ok();
 

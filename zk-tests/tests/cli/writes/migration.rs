@@ -51,22 +51,23 @@ fn sequence_numbers_continue_in_a_copy() {
 }
 
 #[test]
-fn counters_that_are_behind_are_differences() {
+fn diff_reports_counters_that_are_behind_and_mirror_advances_them() {
     let (server, zk) = in_memory();
     create_sequences(&zk);
     stderr_of_success(zk.run("mirror /old /new --no-counters"));
-    let between_ensembles = format!("diff /old /new --other {}", server.connect_string());
+    let diff_with_other = format!("diff /old /new --other {}", server.connect_string());
 
     // Each counter of the copy equals the number of copied children: 3 for `log`, and 0 for `ids`.
-    // Within one ensemble, `diff` reports a counter only if it is behind an existing child, as 3 is
-    // behind `e-0000000005`. With `--other`, it reports every counter that is behind the source's.
+    // Without `--other`, `diff` reports only `log`, whose next number would sort before the
+    // existing `e-0000000005`. With `--other`, it reports every counter below the source's, even
+    // though the option names the same server here.
     zk.run("diff /old /new").exits_with(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
-    zk.run(&between_ensembles).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
+    zk.run(&diff_with_other).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     // `diff` prints `source -> copy`, whereas a dry run prints the copy's `before -> after`.
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
 
     stderr_of_success(zk.run("mirror /old /new"));
-    assert_eq!(zk.ok(&between_ensembles), "");
+    assert_eq!(zk.ok(&diff_with_other), "");
 }
 
 #[test]
@@ -140,22 +141,24 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     zk.set_irreversible_acl("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
     stderr_of_success(zk.run(&format!("mirror {trees} --no-quotas")));
-    let line = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";
-    zk.run(&format!("diff {trees}")).exits_with(exit::CONFLICT, line, &[]);
+    // The source has a quota, shown in ZooKeeper's own format, and the copy has none.
+    let difference = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";
+    zk.run(&format!("diff {trees}")).exits_with(exit::CONFLICT, difference, &[]);
 
     stderr_of_success(zk.run(&format!("mirror {trees}")));
 
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
-    // The source's quota is raised, and its tree grows beyond the target's old quota, which must
-    // not stop `mirror`. Both quota nodes are read-only, so only the super user can change them.
+    // Raise the source's quota to 3 nodes, and add a third node. `mirror` must copy both changes,
+    // although the target's quota is still 2. Both quota nodes are read-only, so only the super
+    // user can change them.
     zk.ok(&format!("{AUTH_AS_SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
     stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror {trees}")));
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
-    // The chroot maps `/app/jobs` to the target's root, which cannot have a quota. So `mirror`
-    // refuses before it copies anything.
+    // With the chroot `/app/jobs`, that node would be copied to the target's root. A root cannot
+    // have a quota. So `mirror` refuses before it copies anything.
     let (empty, _) = in_memory();
     zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
         .fails(exit::USAGE, &["--no-quotas"]);
@@ -181,7 +184,8 @@ fn commands_for_trees_check_hard_quotas_before_they_write() {
             assert_eq!(zk.ok("ls /q"), "");
         }
 
-        // Nodes that are replaced or deleted do not count twice.
+        // The copy now fills the quota exactly. Overwriting it, or replacing one child with
+        // another, must still succeed.
         zk.ok("quota /q --hard-bytes 100");
         zk.ok("cp -r /big /q/copy");
         zk.run_with_stdin("import --overwrite /q/copy", export).ok();
@@ -215,7 +219,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
 
 #[test]
 #[ignore = "nightly"]
-fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
+fn mirror_follow_reports_when_an_ensemble_is_unreachable_and_when_it_is_back() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let mut live_mirror = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
     let mut wait_for = |text: &str| loop {
@@ -248,7 +252,7 @@ fn mirror_shows_progress_although_nothing_differs() {
     let (server, zk) = in_memory();
     zk.ok("create -p /a/b");
     zk.ok("cp -r /a /c");
-    // The comparison then takes longer than the time after which progress is shown.
+    // Progress appears only after a delay, so slow the comparison down.
     server.delay_replies(Duration::from_millis(100));
 
     let shown = zk.on_terminal("mirror /a /c");
@@ -280,8 +284,8 @@ impl Application {
         let id = path::sequence(&node).unwrap();
         self.ids.push(id);
         let queue = WorkQueue::new(client, "/app/queue").unwrap();
-        for half in ["a", "b"] {
-            assert_eq!(queue.put(format!("{id}{half}").as_bytes()).wait().unwrap(), Put::Done);
+        for suffix in ["a", "b"] {
+            assert_eq!(queue.put(format!("{id}{suffix}").as_bytes()).wait().unwrap(), Put::Done);
         }
         assert!(self.do_job(&queue));
         client.set_data("/app/private/last", id.to_string().as_bytes()).wait().unwrap();
@@ -348,6 +352,7 @@ fn create_application_nodes(zk: &Zk) {
     zk.ok(&format!("create /app/private --acl {}", full_access_for("bob")));
     zk.ok(&format!("{AUTH_AS_BOB} create /app/private/last --acl auth::cdrwa"));
     zk.ok("create -p /app/limited/one");
+    // The quota counts `/app/limited` itself, so it allows two children.
     zk.ok("quota /app/limited --hard-nodes 3");
     zk.ok("create /app/limited/two");
     zk.run("create /app/limited/three").fails(exit::ERROR, &["quota"]);

@@ -70,8 +70,8 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
         Case { line: "/zookeeper/quota /b", code: exit::USAGE, message: "own nodes" },
     ] {
         let outcome = zk.run(&format!("mv {line}"));
-        // `cp` and `mirror` end an error by naming its side, source or target, in parentheses. `mv`
-        // has only one session, so it must not.
+        // Errors of `cp` and `mirror` end with a suffix such as `(server HOST, target)`. `mv` uses
+        // only one session, so its errors must not have that suffix.
         assert!(!outcome.stderr.contains("target)"), "{outcome}");
         outcome.fails(code, &[message]);
     }
@@ -85,7 +85,8 @@ struct ConcurrentChange {
     apply: fn(&Client) -> bool,
     /// Returns whether the node at a path has the change.
     has_change: fn(&TestServer, &str) -> bool,
-    /// Whether `mv` may lose the change and report that. True if the data version stays the same.
+    /// Whether `mv` may lose the change, provided that it reports the loss. This holds for changes
+    /// that keep the data version, because a conditional delete cannot detect them.
     may_be_lost: bool,
 }
 
@@ -153,7 +154,10 @@ fn assert_change_is_kept_or_reported(ConcurrentChange { apply, has_change, may_b
                 Some(exit::CONFLICT) => "/a/q",
                 _ => panic!("unexpected exit code: {outcome}"),
             };
-            assert!(has_change(&server, final_path), "{change_after_request}: {outcome}");
+            assert!(
+                has_change(&server, final_path),
+                "the change after request {change_after_request} was silently lost: {outcome}"
+            );
         }
     }
 }
@@ -232,10 +236,10 @@ fn an_interrupted_move_says_how_to_finish_it() {
     create_wide_tree(&zk);
     let server = Arc::new(server);
     let export = zk.ok("export /a");
-    let watched = server.clone();
+    let server_in_hook = server.clone();
     // `mv` deletes the source in batches, last child first. Cutting the connection once `/a/39` is
     // gone leaves the source partly deleted.
-    let proxy = proxy_with_reply_hook(server.address(), move |_| match watched.get("/a/39") {
+    let proxy = proxy_with_reply_hook(server.address(), move |_| match server_in_hook.get("/a/39") {
         Some(_) => ReplyAction::Forward,
         None => ReplyAction::DisconnectPermanently,
     });

@@ -10,14 +10,15 @@ pub(super) enum ReplyAction {
     Forward,
     /// Closes the connection instead.
     Disconnect,
-    /// Also closes all later connections at once.
+    /// Closes the connection, and every later one at its first request.
     DisconnectPermanently,
 }
 
 /// Calls `hook` when the server has answered a request, before the client has the reply. Handshakes
 /// and pings bypass the hook.
 ///
-/// The server must send no watch events, because the proxy takes its next frame for the reply.
+/// The server must send no watch events, because the proxy treats the server's next frame as the
+/// reply.
 pub(super) fn proxy_with_reply_hook(
     server: SocketAddr,
     hook: impl FnMut(OpCode) -> ReplyAction + Send + 'static,

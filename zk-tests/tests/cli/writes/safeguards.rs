@@ -1,8 +1,7 @@
 //! Safeguards against unintended changes and deletions: overlapping trees, `/zookeeper`, swapped
 //! arguments, and concurrent writers.
 //!
-//! "Following" in a test name means `zk mirror --follow`. Error messages end with the side that
-//! failed, as in `(server 127.0.0.1:2181, target)`.
+//! Error messages end with the side that failed, as in `(server 127.0.0.1:2181, target)`.
 //!
 //! `zk.ok` runs a command that must succeed, and `zk.start` runs one in the background. A reply
 //! hook runs after the server has applied a request, before `zk` gets the reply.
@@ -14,7 +13,7 @@ use super::{
 use crate::prelude::*;
 
 #[test]
-fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
+fn a_mirror_detects_overlapping_trees_despite_chroots_and_host_aliases() {
     on_each_server("overlap", |zk| {
         zk.ok("create -p /app/v2/db host=db1");
         zk.ok("create /app/other keep");
@@ -67,7 +66,7 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
 }
 
 #[test]
-fn following_leaves_the_servers_own_nodes_alone() {
+fn mirror_follow_does_not_copy_changes_of_system_nodes() {
     let [(_old, on_old), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     let before = new.dump("/zookeeper");
     let mut live_mirror =
@@ -86,7 +85,7 @@ fn following_leaves_the_servers_own_nodes_alone() {
 }
 
 #[test]
-fn no_command_for_trees_writes_the_servers_own_nodes() {
+fn no_recursive_command_writes_system_nodes() {
     let [(_old, zk), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     zk.ok("create -p /app/zookeeper/config mine");
     on_new.ok("create -p /app/zookeeper/config mine");
@@ -115,7 +114,7 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
 }
 
 #[test]
-fn keepers_own_nodes_are_neither_copied_nor_deleted() {
+fn system_nodes_of_clickhouse_keeper_are_neither_copied_nor_deleted() {
     let (zookeeper, zk) = in_memory();
     let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
     let before = keeper.dump("/keeper");
@@ -151,7 +150,7 @@ fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
 }
 
 #[test]
-fn following_counts_all_its_deletions_against_the_limit() {
+fn mirror_follow_counts_all_its_deletions_against_the_limit() {
     let (server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
     let mut live_mirror = zk.start("mirror /a /b --follow --max-deletes 2");
@@ -177,10 +176,10 @@ struct RootReplacement {
     has_changed_nodes: bool,
 }
 
-/// Starts a server, and calls `run` with `line`, in which its address replaces the word `SERVER`.
+/// Starts a server, substitutes its address for `SERVER` in `line`, and passes the result to `run`.
 ///
-/// Each `line` overwrites `/`, either in the chroot `/all` or on the whole server. Both include
-/// `/all`, so comparing that subtree shows whether the command has written anything.
+/// `line` overwrites `/`, which is either the chroot `/all` or the server's real root. In both
+/// cases it changes `/all`, so only that subtree is compared before and after.
 fn replace_root(line: &str, run: impl FnOnce(&Zk, &str) -> String) -> RootReplacement {
     let (server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
@@ -228,8 +227,8 @@ fn mirroring_a_subtree_over_a_root_needs_max_deletes() {
     stderr_of_success(zk.run(&line));
     on_new.ok("create -p /other/app");
 
-    // Now it would delete most of the ensemble's nodes, two of three. That looks like an accident:
-    // `mirror /app /$TARGET` with an empty variable.
+    // A second run would delete most of the target: `/other` and `/other/app`, leaving only `/x`.
+    // That looks like an accident: `mirror /app /$TARGET` with an empty variable.
     zk.run(&line).fails(exit::USAGE, &["empty variable", "--max-deletes"]);
     assert!(new.get("/other/app").is_some());
 
@@ -376,7 +375,7 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
 #[test]
 fn a_failure_names_its_side_and_server() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
-    let closed = Zk::without_server();
+    let on_closed_port = Zk::without_server();
     let old = old.connect_string();
     let new = new.connect_string();
     zk.ok("create -p /a/b");
@@ -388,7 +387,8 @@ fn a_failure_names_its_side_and_server() {
     zk.run(&format!("diff /a/b /x --other {new}")).fails(exit::NO_NODE, &[&format!("(server {new}, second tree)")]);
     zk.run("cp /a /x/y").fails(exit::NO_NODE, &[&format!("(server {old}, target)")]);
     zk.run("--json cp /x /y").fails(exit::NO_NODE, &[r#""side":"source""#]);
-    let unreachable = format!("(server {}, target)", closed.servers());
-    zk.run(&format!("--timeout 1s mirror /a /a --other {}", closed.servers())).fails(exit::CONNECTION, &[&unreachable]);
-    closed.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(exit::CONNECTION, &["(source)"]);
+    let unreachable = format!("(server {}, target)", on_closed_port.servers());
+    zk.run(&format!("--timeout 1s mirror /a /a --other {}", on_closed_port.servers()))
+        .fails(exit::CONNECTION, &[&unreachable]);
+    on_closed_port.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(exit::CONNECTION, &["(source)"]);
 }

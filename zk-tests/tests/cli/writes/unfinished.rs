@@ -47,7 +47,7 @@ fn stall_after_first_write(line: &str, timeout: &str) -> StalledCommand {
     let (server, zk) = in_memory();
     create_tree(&zk, 30);
     let before = server.dump("/");
-    // Through this channel, the proxy announces the stall, and hands over the trigger that ends it.
+    // The proxy sends `outage_trigger` through this channel once the first write is applied.
     let (first_write_sender, first_write) = mpsc::channel();
     // This proxy calls the closure before it forwards each reply.
     let proxy = proxy_with_reply_hook(server.address(), move |_| {
@@ -95,7 +95,7 @@ fn assert_outage_is_reported(line: &str, message: &str) {
 }
 
 #[test]
-fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
+fn a_command_stopped_by_a_signal_or_an_outage_reports_what_is_unfinished() {
     let backup = temp_file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
     for (line, message) in [
         (&*format!("import /b {backup}"), "a second run with --overwrite finishes"),
@@ -105,7 +105,7 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
         ("rm -r /a", "the rest of /a may be left"),
         ("rm /a/000 /a/001", "up to 2 were not"),
-        // The message is about the nodes' old ACLs.
+        // "Their old ones" are the ACLs of the remaining nodes.
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
         assert_signal_is_reported(line, message);
@@ -154,8 +154,8 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let lines = (0..300).map(|number| format!("create /a/{number} {}\n", "x".repeat(2000)));
     zk.run_with_stdin("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
     let mut running = zk.start("export /a");
-    // Read enough to know that the export is under way. The remaining 200 kB or so do not fit into
-    // the pipe, so the export cannot finish.
+    // Read about 200 of the 300 nodes, one per line. The other 100 or so, of 2 kB each, do not fit
+    // into the pipe, so the export cannot finish.
     let before = std::iter::repeat_with(|| running.stdout_line()).take(200).collect::<String>();
     // With the server paused, `zk` waits a while for its session to close after it has reported
     // the interruption. It must print no further nodes in that time.

@@ -70,9 +70,9 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
             // `x` is what a server shows in place of the hash to a client without `ADMIN`.
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
-            // Only bob may read the new data, so `zk` must set the ACL before the data. That would
-            // lock `zk` itself out. It could add a temporary ACL entry for itself, but has no
-            // credentials.
+            // Only bob may read the new data, so `zk` must set the ACL before the data. To write
+            // the data after that, `zk` needs a temporary ACL entry for itself. It has no identity
+            // for such an entry, so the error asks for "any credentials".
             Case {
                 last: with_acl("/mine", &[&full_access_for("bob")]),
                 code: exit::NO_AUTH,
@@ -105,7 +105,8 @@ fn an_acl_that_keeper_would_alter_is_refused() {
         message: &'static str,
     }
     for Case { version, acl, message } in [
-        // Current Keeper rejects the scheme `ip`, and `auth` from a client without credentials.
+        // ClickHouse Keeper 26 rejects the scheme `ip`, and `auth` from a client without
+        // credentials.
         Case { version: Version::Keeper26, acl: ["world:anyone:r", "ip:10.0.0.1:cdrwa"], message: "scheme ip" },
         Case { version: Version::Keeper26, acl: ["world:anyone:r", "auth::cdrwa"], message: "no credentials" },
         // Old Keeper accepts `world` entries but does not store them, which leaves the node open.
@@ -124,23 +125,26 @@ fn an_acl_that_keeper_would_alter_is_refused() {
 fn a_node_is_refused_exactly_if_its_request_is_too_large() {
     let (server, zk) = in_memory();
     let source = empty_folder("at-the-limit");
-    // The first round creates `/p/t/z`, and the second overwrites it. `overhead` is the size of
-    // that request without its data: 38 bytes for a `multi` with one operation, and 6 for the path.
-    // A create adds 27 for the ACL `world:anyone`.
-    for (options, overhead) in [("-p", 71), ("--overwrite", 44)] {
-        let upload = |more: &str, size| {
+    // The size of each request without its data. A `multi` with one operation takes 38 bytes plus
+    // the path. A create adds 27 bytes for the ACL `world:anyone`.
+    let set_overhead = 38 + "/p/t/z".len();
+    let create_overhead = set_overhead + 27;
+    // The first round creates `/p/t/z`, and the second overwrites it.
+    for (options, overhead) in [("-p", create_overhead), ("--overwrite", set_overhead)] {
+        let upload = |size_option: &str, size| {
             fs::write(source.join("z"), vec![1; size]).unwrap();
-            zk.run(&format!("upload {options} {more} {} /p/t", source.display()))
+            zk.run(&format!("upload {options} {size_option} {} /p/t", source.display()))
         };
         let before = server.dump("/");
 
         // The default limit of both client and server is one byte less than 1 MiB. `--max-size`
         // raises only the client's. The command then probes the server's limit before it writes.
-        upload("", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "1048576 bytes"]);
-        upload("--max-size 2M", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "jute.maxbuffer"]);
+        let one_byte_too_many = (1 << 20) - overhead;
+        upload("", one_byte_too_many).fails(exit::ERROR, &["/p/t/z: ", "1048576 bytes"]);
+        upload("--max-size 2M", one_byte_too_many).fails(exit::ERROR, &["/p/t/z: ", "jute.maxbuffer"]);
         assert!(server.dump("/") == before);
 
-        upload("", (1 << 20) - overhead - 1).ok();
+        upload("", one_byte_too_many - 1).ok();
     }
 }
 
@@ -195,10 +199,10 @@ fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
 }
 
 #[test]
-fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it() {
+fn commands_begin_with_a_sync_and_time_out_if_the_server_then_becomes_unreachable() {
     let (server, _) = in_memory();
-    // `zk lock` passes on the exit code of its child, so it has a separate one for its own
-    // failures.
+    // `zk lock` passes on the exit code of its child, so it reports its own failures as
+    // `ZK_FAILED`.
     for (line, code) in
         [("get /", exit::CONNECTION), ("lock --try /a -- true", exit::ZK_FAILED), ("lock --show /a", exit::ZK_FAILED)]
     {

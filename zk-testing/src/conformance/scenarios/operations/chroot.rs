@@ -45,8 +45,9 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert!(matches!(client.chroot("app"), Err(Error::Invalid(_))));
 }
 
-/// Creating `/node` does not create the missing chroot `/app`. But `create("/")` does, because the
-/// server receives it as a create of `/app`.
+/// A missing chroot must be created top-down: creating `/node` fails until the chroot `/app`
+/// exists. The chrooted client can create it with `create("/")`, which the server receives as a
+/// create of `/app`.
 pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
@@ -77,12 +78,12 @@ pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     client.delete("/app/child").await.unwrap();
     client.delete("/app").await.unwrap();
 
-    let root = |kinds: &[_]| kinds.iter().map(|kind| (*kind, "/".to_string())).collect::<Vec<_>>();
-    assert_eq!(events_so_far(&mut absent), root(&[NodeCreated]));
-    assert_eq!(events_so_far(&mut data), root(&[NodeDataChanged]));
-    assert_eq!(events_so_far(&mut children), root(&[NodeChildrenChanged]));
+    let events_at_root = |kinds: &[_]| kinds.iter().map(|kind| (*kind, "/".to_string())).collect::<Vec<_>>();
+    assert_eq!(events_so_far(&mut absent), events_at_root(&[NodeCreated]));
+    assert_eq!(events_so_far(&mut data), events_at_root(&[NodeDataChanged]));
+    assert_eq!(events_so_far(&mut children), events_at_root(&[NodeChildrenChanged]));
     let all = [NodeCreated, NodeDataChanged, NodeChildrenChanged, NodeChildrenChanged, NodeDeleted];
-    assert_eq!(events_so_far(&mut persistent), root(&all));
+    assert_eq!(events_so_far(&mut persistent), events_at_root(&all));
 }
 
 pub async fn sequential_nodes_are_numbered_below_the_chroot(context: TestContext) {

@@ -150,9 +150,9 @@ pub async fn a_server_without_extended_types_refuses_only_ttls(context: TestCont
     let client = context.connect(&server.connect_string()).await;
     let session = client.session();
 
-    // This server answers `Unimplemented` to a TTL. An unknown operation gets the same code,
-    // followed by a disconnect, and the client must not confuse the two. This refusal must harm
-    // neither the request sent after it nor the session.
+    // This server refuses a TTL with `Unimplemented`, and keeps the connection. Servers also send
+    // that code for an unknown operation, but then disconnect. The client must tell the two cases
+    // apart: here, the next request must succeed in the same session.
     let refused = client.create("/node", b"").ttl(Duration::from_secs(60)).send();
     let after = client.create("/node", b"").container().send();
 

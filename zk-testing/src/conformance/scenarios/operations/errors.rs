@@ -64,7 +64,7 @@ pub async fn creating(context: TestContext) {
         client.create("/", b"") => NodeExists,
         client.create("/no/parent", b"") => NoNode,
         client.create("/own/child", b"") => NoChildrenForEphemerals,
-        // Servers check the ACL before everything but the mode.
+        // Servers validate the mode first, and then the ACL. So `InvalidAcl` wins over `NoNode`.
         client.create("/x", b"").acl(&unknown) => InvalidAcl,
         client.create("/x", b"").acl(&invalid_ip) => InvalidAcl,
         client.create("/x", b"").acl(&invalid_digest) => InvalidAcl,
@@ -223,7 +223,7 @@ pub async fn one_permission_at_a_time(context: TestContext) {
             client.create(&new, b"") => ok_only_on("/create"),
             client.delete(&child) => ok_only_on("/delete"),
             // Either READ or ADMIN allows reading the ACL.
-            client.get_acl(path) => if path == "/read" { Ok } else { ok_only_on("/admin") },
+            client.get_acl(path) => if path == "/read" || path == "/admin" { Ok } else { NoAuth },
             client.set_acl(path, &open) => ok_only_on("/admin"),
         }
     }

@@ -31,7 +31,7 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
 
     let stat = with_timeout(client.set_data("/node", &largest)).await.unwrap();
     assert_eq!(stat.data_length as usize, largest.len());
-    // The reply is larger than the largest request.
+    // With its `Stat`, this reply exceeds the request limit. The client must still accept it.
     let (data, _) = with_timeout(client.get_data("/node")).await.unwrap();
     assert!(data == largest, "{} bytes read", data.len());
 
@@ -147,7 +147,8 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
         with_timeout(task).await.unwrap();
     }
 
-    // Of the `send` calls, at least a full queue of 8 was accepted, but not all.
+    // The queue has room for 8 requests, so at least 8 of the 100 `send` calls succeed. All 100
+    // awaited calls succeed, and each successful write raises the version by one.
     assert!((8..100).contains(&accepted), "{accepted} requests were accepted");
     assert_eq!(client.exists("/node").await.unwrap().unwrap().version, accepted + 100);
 }
@@ -267,8 +268,8 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
     assert_eq!(latency.count(), 10);
     assert!(latency.longest() > Duration::ZERO && latency.sum() >= latency.longest(), "{latency:?}");
     assert!(latency.percentile(50) <= latency.percentile(99) && latency.percentile(99) <= Some(latency.longest()));
-    // Ten requests of 17 bytes (frame length, header, path length and watch flag) plus the path,
-    // and nine replies with a 68-byte `Stat`.
+    // Lower bounds: each of the ten reads sends 17 bytes besides its path (frame length, header,
+    // path length and watch flag). Each of the nine successful ones receives a 68-byte `Stat`.
     assert!(metrics.bytes_sent > 10 * 17 && metrics.bytes_received > 9 * 68, "{metrics:?}");
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);

@@ -70,7 +70,9 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     let (_, created) = client.create("/node", b"").await.unwrap();
 
     let call = client.multi().set_data("/node", b"1", 0).create("/new", b"").delete("/missing", None);
-    let Err(Error::Multi(failure)) = call.check("/node", 0).await else { panic!("it must fail") };
+    let Err(Error::Multi(failure)) = call.check("/node", 0).await else {
+        panic!("expected the multi to fail at the delete of /missing")
+    };
 
     assert_eq!(failure.index, 2);
     assert_eq!(failure.error, ErrorCode::NoNode);

@@ -54,8 +54,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.delete("/node").await), ErrorCode::NotEmpty);
     assert_eq!(error_code(client.delete("/node/child").version(3).await), ErrorCode::BadVersion);
     assert_eq!(error_code(client.delete("/missing").await), ErrorCode::NoNode);
-    // The client protects the chroot by sending this `/` untranslated, and the server refuses to
-    // delete its own root.
+    // A client cannot delete its chroot. It sends `delete("/")` without the chroot prefix, and the
+    // server refuses to delete the real root.
     assert_eq!(error_code(client.delete("/").await), ErrorCode::BadArguments);
     client.delete("/node/child").version(0).await.unwrap();
     client.delete("/node").await.unwrap();
@@ -64,8 +64,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
-/// On the wire, version -1 matches any version, so it would silently disable the check that the
-/// caller asked for. The client therefore rejects it as an expected version.
+/// The client rejects `.version(-1)`, because on the server -1 matches any version. Sending it
+/// would silently disable the check that the caller asked for.
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();

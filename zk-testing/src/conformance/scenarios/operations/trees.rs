@@ -21,7 +21,8 @@ pub async fn an_ensured_path_stays_when_it_is_empty(context: TestContext) {
     client.delete("/app/jobs").await.unwrap();
 
     // Shows that `/app` is not a container. The server deletes empty containers in periodic sweeps.
-    // Once it has deleted these two in turn, a whole sweep has run since `/app` became empty.
+    // Once it has deleted `/first` and then `/second`, a whole sweep has run since `/app` became
+    // empty.
     for container in ["/first", "/second"] {
         let child = format!("{container}/child");
         client.create(container, b"").container().await.unwrap();
@@ -90,7 +91,8 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
     // `NoNode`.
     assert_eq!(app.create("/jobs/a", b"").await.unwrap_err(), Error::Server(ErrorCode::NoNode));
 
-    // The first call creates both chroots. The second finds that its chroot exists already.
+    // `ensure_path` also creates missing chroots: the first call creates `/app` and `/app/deeper`.
+    // The second call finds that `/app` exists already.
     let deeper = app.chroot("/deeper").unwrap();
     with_timeout(ensure_path(&deeper, "/jobs/a", None)).await.unwrap();
     with_timeout(ensure_path(&app, "/", None)).await.unwrap();
@@ -172,8 +174,9 @@ pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
         assert_eq!(alice.get_children(parent).await.unwrap().0.to_sorted(), ["x"]);
         assert_eq!(error_code(anonymous.create(&format!("{parent}/y"), b"").await), ErrorCode::NoAuth);
     }
-    // A client that has forgotten to authenticate could not create children under Alice's ACL, and
-    // has no identity to add to it. The call must fail, rather than give `/e` an open ACL.
+    // If `/e` got Alice's ACL, the anonymous client could not create `/e/node`. Nor can that client
+    // add an entry for itself, because it has no identity. The call must fail, rather than give
+    // `/e` an open ACL.
     assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&alice_only).parents().await), ErrorCode::NoAuth);
     assert_eq!(anonymous.exists("/e").await.unwrap(), None);
 }
