@@ -202,7 +202,8 @@ fn serve(visitor: &mut Option<TcpStream>, greeting: &Greeting) {
 /// Updates the greeting from the node, until the node is deleted.
 async fn update_greeting(client: Client, greeting: Greeting) -> Result<(), zk_blocking::Error> {
     // `get_data` cannot watch a missing node, so first wait for its creation. Whatever ends that
-    // wait, `get_data` then returns the data or an error.
+    // wait, `get_data` then returns the data or an error. `resend` retries a read whose connection
+    // is lost.
     let (found, mut watcher) = client.exists("/greeting").watch().resend().await?;
     if found.is_none() {
         _ = watcher.changed().await;

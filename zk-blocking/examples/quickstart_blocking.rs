@@ -114,7 +114,8 @@ fn tour(client: &Client) -> Result<(), Error> {
     for event in tree.events() {
         let event = event?;
         println!("watched       {:?} {}", event.kind, event.path);
-        // `Resync` replaces the events that were missed while the client was disconnected.
+        // Stop at the last write's event, because the iterator would wait for more. After a
+        // disconnect, a `Resync` replaces the missed events, which may include that one.
         if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
             break;
         }

@@ -46,8 +46,8 @@ pub(crate) struct Details {
     side: Option<&'static str>,
     /// Set after a lost connection or session, until [`Failure::explain_loss`] has run.
     needs_loss_cause: bool,
-    /// Whether `message` already says why it was lost. Keeps a second call of `explain_loss` from
-    /// repeating the cause.
+    /// Whether `message` already has the cause of the loss. Keeps a second call of `explain_loss`
+    /// from repeating the cause.
     has_loss_cause: bool,
 }
 
@@ -109,7 +109,7 @@ impl Failure {
         self
     }
 
-    /// Adds which of two trees the failure is about, unless that is known.
+    /// Adds which of two trees the failure is about, unless the side is already set.
     pub(crate) fn on_side(mut self, side: &'static str) -> Self {
         if let Self::Details(details) = &mut self {
             details.side.get_or_insert(side);
@@ -124,15 +124,17 @@ impl Failure {
         self
     }
 
-    /// Adds why the client's connection or session was lost, if that caused the failure. While
-    /// there is no connection, that also explains a timeout.
+    /// Appends the cause of the client's last connection or session loss to the message. Does so if
+    /// a loss caused this failure, or if this is an `Exit::Connection` failure, such as a timeout,
+    /// and the client is still disconnected.
     pub(crate) fn explain_loss(mut self, client: &Client) -> Self {
         let Self::Details(details) = &mut self else { return self };
         let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
         // Some commands use two clients. If `server` is set, the failure has already been
         // attributed to one of them, and this client's outage may be unrelated.
-        let is_timeout_in_outage = is_outage && details.exit == Exit::Connection && details.server.is_none();
-        let needs_cause = details.needs_loss_cause || is_timeout_in_outage;
+        let is_unattributed = details.server.is_none();
+        let is_due_to_outage = is_outage && details.exit == Exit::Connection && is_unattributed;
+        let needs_cause = details.needs_loss_cause || is_due_to_outage;
         details.needs_loss_cause = false;
         if !needs_cause || details.has_loss_cause {
             return self;
@@ -152,7 +154,8 @@ impl Failure {
         self
     }
 
-    /// Removes a note that does not hold for the whole command.
+    /// Undoes `with_note`. For example, a failed batch notes that nothing was changed, which is
+    /// wrong for a command that has applied earlier batches.
     pub(crate) fn without_note(mut self, note: &str) -> Self {
         if let Self::Details(details) = &mut self {
             details.message = details.message.replace(&format!("; {note}"), "");

@@ -2,8 +2,7 @@
 //! ephemeral nodes at once.
 //!
 //! While `zk` runs a program under a lock or leadership, it forwards the signals to that program
-//! instead: see [`child`]. In the shell of `zk`, Ctrl-C ends the current command, but not the
-//! session.
+//! instead: see [`child`]. In `zk shell`, Ctrl-C ends the current command, but not the session.
 
 use std::{
     collections::BTreeMap,
@@ -52,7 +51,8 @@ fn state() -> MutexGuard<'static, State> {
 }
 
 /// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
-/// process. `json` is the value of `--json`, for the tasks of `on_fatal_signal`.
+/// process. The first call installs the signal handler, which passes `json` (the `--json` option)
+/// to each task registered with [`on_fatal_signal`].
 pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGuard, Failure> {
     let client = client.clone();
     let guard = on_fatal_signal(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
@@ -71,9 +71,10 @@ fn install_handler_once(json: bool) -> Result<(), Failure> {
 
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
     let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
-    // No child process may start while `zk` exits.
-    let forbids_new_commands = !ends_only_command;
-    if let child::Offer::Handled = child::offer_signal(interrupt, forbids_new_commands) {
+    // If there is a child process, `offer_signal` handles the signal. If there is none and `zk` is
+    // about to exit, it keeps one from starting.
+    let forbids_new_child = !ends_only_command;
+    if let child::Offer::Handled = child::offer_signal(interrupt, forbids_new_child) {
         return;
     }
     if ends_only_command {

@@ -17,8 +17,8 @@ use crate::{
 pub(crate) struct CompletedCount(Arc<AtomicU64>);
 
 impl CompletedCount {
-    /// Counts a node. Blocks forever if a signal is ending the process, because the count may have
-    /// been printed already.
+    /// Counts a node. If a signal is ending the process, this then blocks forever: the handler may
+    /// have printed the count already, so the caller must not go on to further nodes.
     pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
         interrupt::park_if_process_is_ending();
@@ -39,7 +39,8 @@ pub(crate) fn count_and_report<T>(
     report_on_early_end(move || shared.count(), describe, || work(&done))
 }
 
-/// Runs `work`, and reports `describe(done())` if it fails or is interrupted.
+/// Runs `work`, and reports its progress if it fails or is interrupted. `done` returns the number
+/// of finished nodes, and `describe` turns that number into the message.
 ///
 /// An error before the first node is done needs no report. A connection error always gets one,
 /// because a write may have been applied although its reply was lost.

@@ -11,14 +11,15 @@ pub fn lacks_hash(entry: &Acl) -> bool {
     let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
     let digits = hash.trim_end_matches('=');
     let is_base64 = digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    let has_size = LENGTHS.contains(&digits.len()) && hash.len() == digits.len().next_multiple_of(4);
-    // Hex digits are valid Base64 too, so a hex string could pass both checks above.
+    let has_hash_length = LENGTHS.contains(&digits.len()) && hash.len() == digits.len().next_multiple_of(4);
+    // Hex digits are valid Base64 too, so a hash written in hex could pass both checks above.
     let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-    entry.id.scheme.as_deref() == Some("digest") && (!is_base64 || !has_size || is_hex)
+    entry.id.scheme.as_deref() == Some("digest") && (!is_base64 || !has_hash_length || is_hex)
 }
 
-/// Returns whether Kafka lets only the creator read a node (`ZkData.sensitivePath`). Kafka's chroot
-/// need not be this client's, so any prefix counts.
+/// Returns whether Kafka lets only the creator read a node (`ZkData.sensitivePath`). Kafka may use
+/// a different chroot than this client, so `/kafka/config/users` matches as well as
+/// `/config/users`.
 pub fn is_secret_of_kafka(path: &str) -> bool {
     const ROOTS: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
     zk_proto::path::ancestors(path).any(|node| ROOTS.iter().any(|root| node.ends_with(root)))

@@ -28,7 +28,7 @@ pub enum Password {
     File(PathBuf),
 }
 
-/// Shows neither variant's value: the name of a file may be a password in the wrong place.
+/// Hides the file name too, because a user may have put the password there by mistake.
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -28,21 +28,25 @@ impl Settings {
     /// # Errors
     ///
     /// Fails if an unknown variable looks like a security setting, because a misspelled name could
-    /// leave TLS off. The error lists all such names, separated by commas. Such a name begins with
-    /// `ZK_`, and has a word that begins with `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`,
-    /// `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`, `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or
-    /// `CLIENT_CONFIG`. These are exempt:
+    /// leave TLS off. The error lists all such names, separated by commas. A name looks like a
+    /// security setting if it begins with `ZK_` and has a *security word*: a word that begins with
+    /// `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`, `AUTH`,
+    /// `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. The following variables are ignored
+    /// without an error:
     ///
     /// * variables that turn something off with `false`, `0`, `no`, `off` or `none`, such as
-    ///   `ZK_SSL=false` (but not negated names, with `DISABLE`, `NO`, `SKIP` or `WITHOUT`);
+    ///   `ZK_SSL=false` (unless the name has `DISABLE`, `NO`, `SKIP` or `WITHOUT`, because
+    ///   `ZK_TLS_DISABLED=false` asks for TLS);
     /// * what Kubernetes and Docker set for a service, such as `ZK_TLS_SERVICE_HOST`,
     ///   `ZK_TLS_PORT` and `ZK_TLS_ENV_LANG`;
-    /// * parts of `ZK_AUTH` or `ZK_SASL`, such as `ZK_SASL_PASSWORD`, if that variable is set too.
+    /// * variables from which a script may have built `ZK_AUTH` or `ZK_SASL`, such as
+    ///   `ZK_SASL_PASSWORD` when `ZK_SASL` is set too.
     ///
     /// These cause only a [warning](Self::warnings):
     ///
-    /// * names whose only such words begin with `ACL` or `AUTHOR`, such as `ZK_ACL`, unless they
-    ///   contain `DEFAULT_ACL`;
+    /// * names whose security words all begin with `ACL` or `AUTHOR`, such as `ZK_ACL` or
+    ///   `ZK_AUTHORIZATION`, because other programs use such names (but an unknown name with
+    ///   `DEFAULT_ACL` is still an error);
     /// * an unknown switch for something that is enabled anyway, such as `ZK_USE_TLS=true` when
     ///   `ZK_TLS_CA` is set.
     ///

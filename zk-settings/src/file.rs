@@ -1,4 +1,4 @@
-//! Reads files within a limit, and decodes text as editors save it.
+//! Reads settings files up to a size limit, and decodes them from UTF-8, UTF-16 or Latin-1.
 
 use std::{path::Path, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::error::{SettingsError, display_name};
 /// The largest file or text that is read: 1 MiB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
-/// How long to wait for a pipe, unless there is a `connect_timeout`.
+/// How long [`read`] waits for a file that is a pipe, if the caller gives no timeout.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The encoding of a text that is not UTF-16 and has no byte-order mark.

@@ -21,9 +21,9 @@ use crate::{error::SettingsError, field};
 pub struct KerberosLogin {
     /// The client's principal. Default: that of the ticket cache, or the first one in the keytab.
     pub principal: Option<String>,
-    /// The keytab. Default: the library's.
+    /// The keytab. Default: the one that the system's GSSAPI library selects.
     pub keytab: Option<String>,
-    /// The ticket cache. Default: the library's.
+    /// The ticket cache. Default: the one that the system's GSSAPI library selects.
     pub ticket_cache: Option<String>,
     /// Whether the user's tickets replace a keytab that cannot be opened.
     pub(crate) is_keytab_optional: bool,
@@ -41,11 +41,12 @@ pub struct KerberosSettings {
     /// The whole principal, for all servers.
     #[serde(deserialize_with = "field::text")]
     pub server_principal: Option<String>,
-    /// The realm of the servers. With it, hosts keep their names from the connect string.
+    /// The realm of the servers. If set, `HOST` is the name in the connect string, not the
+    /// canonical name.
     #[serde(deserialize_with = "field::text")]
     pub server_realm: Option<String>,
-    /// If false, hosts keep their names from the connect string, and the default realm of the
-    /// servers is the client's.
+    /// Whether `HOST` is the canonical name. If false, `HOST` is the name in the connect string,
+    /// and the servers' realm defaults to the client's.
     #[serde(deserialize_with = "field::boolean")]
     pub canonicalize_host: Option<bool>,
 }
@@ -53,12 +54,12 @@ pub struct KerberosSettings {
 impl KerberosSettings {
     /// Takes unset fields from `lower`, the settings of lower precedence.
     pub(crate) fn or(self, mut lower: Self) -> Self {
-        // A `server_principal` (`service/host@REALM`) overrides `service` and `server_realm`, but
-        // one from `lower` must not override `self`. So drop it if `self` has a service, and cut
-        // off its realm if `self` has a realm.
+        // In the merged settings, `server_principal` (`service/host@REALM`) wins over `service`.
+        // Drop the lower principal, so that the higher `service` takes effect.
         if self.service.is_some() {
             lower.server_principal = None;
         }
+        // Likewise, cut off its `@REALM`, so that the higher `server_realm` takes effect.
         if let (Some(_), Some(principal)) = (&self.server_realm, &mut lower.server_principal) {
             principal.truncate(principal.rfind('@').unwrap_or(principal.len()));
         }
@@ -100,7 +101,7 @@ mod with_library {
     use super::{KerberosLogin, KerberosSettings};
     use crate::error::display_name;
 
-    /// Names each server's principal as the Java client does.
+    /// Starts GSSAPI exchanges, and derives each server's principal as the Java client does.
     #[derive(Debug)]
     pub(super) struct Kerberos {
         gssapi: Gssapi,
@@ -189,7 +190,7 @@ mod with_library {
 
     impl Mechanism for WithoutKeytab {
         fn step(&mut self, token: Option<Bytes>) -> Step {
-            // GSSAPI defers every step, so failures occur only in `deferred`.
+            // GSSAPI does all its work in the future from `deferred`, so no failure appears here.
             self.mechanism.step(token)
         }
 

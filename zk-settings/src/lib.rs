@@ -29,8 +29,8 @@
 //! A file may have at most [`MAX_FILE_BYTES`], and may be UTF-16, begin with a byte-order mark, and
 //! end its lines with LF, CR LF or CR. Final line breaks are not part of a secret.
 //!
-//! Relative file names start at the working directory, as in Java. A pipe must end within
-//! [`Settings::connect_timeout`], or 10 s if that is not set.
+//! Relative file names start at the working directory, as in Java. If a file is a pipe, its writer
+//! must close it within [`Settings::connect_timeout`], or 10 s if that is not set.
 //!
 //! # Features
 //!

@@ -71,8 +71,8 @@ pub struct Settings {
     /// See [`Builder::read_only`].
     #[serde(deserialize_with = "field::boolean")]
     pub read_only: Option<bool>,
-    /// Whether recipes create the missing nodes above their own as containers, for generated paths
-    /// such as `/orders/ID/lock`. See [`Builder::container_ancestors`].
+    /// Whether recipes create the missing ancestors of their path as containers, for generated
+    /// paths such as `/orders/ID/lock`. See [`Builder::container_ancestors`].
     #[serde(deserialize_with = "field::boolean")]
     pub container_ancestors: Option<bool>,
     /// See [`Builder::default_acl`]. Entries are `SCHEME:ID:PERMISSIONS`, in a list or separated by
@@ -112,9 +112,11 @@ pub struct Settings {
     /// TLS.
     #[serde(deserialize_with = "field::table")]
     pub tls: TlsSettings,
-    /// Whether one layer turns TLS on, while the servers come from a lower layer that marks them
-    /// all `tcp://`. TLS would then apply to no server, so `builder` fails. Only `or` can tell: if
-    /// `tcp://` is in the same layer as TLS, or in a higher one, it is deliberate.
+    /// Whether a layer turns TLS on, but inherits servers that are all marked `tcp://` (plain text)
+    /// from a lower layer. No connection would use TLS, so `builder` fails.
+    ///
+    /// `tcp://` in the same layer as TLS, or in a higher one, is a deliberate choice and no error.
+    /// The merged settings look the same in both cases, so `or` records the difference here.
     #[serde(skip)]
     pub(crate) has_tls_conflict: bool,
     /// Whether `default_acl` comes from `zookeeper.set.acl`.
@@ -127,7 +129,8 @@ pub struct Settings {
 impl Settings {
     /// Takes what these settings do not set from `lower`.
     ///
-    /// In each row of this table, a setting in `self` also overrides the other column in `lower`:
+    /// Some settings exclude each other. If `self` sets one side of a row below, it also overrides
+    /// the other side in `lower`. For example, `sasl` in `self` discards `jaas` in `lower`.
     ///
     /// | setting | alternative or opposite |
     /// |---|---|
@@ -144,10 +147,11 @@ impl Settings {
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
         self.unset_sasl_conflicts_in(&mut lower);
-        let lower_servers_conflict =
+        let lower_servers_bypass_tls =
             lower.has_tls_conflict || (self.tls.is_enabled() && lower.has_only_plain_servers());
+        let inherits_servers = self.servers.is_none();
         Self {
-            has_tls_conflict: self.has_tls_conflict || (self.servers.is_none() && lower_servers_conflict),
+            has_tls_conflict: self.has_tls_conflict || (inherits_servers && lower_servers_bypass_tls),
             servers: self.servers.or(lower.servers),
             session_timeout: self.session_timeout.or(lower.session_timeout),
             connect_timeout: self.connect_timeout.or(lower.connect_timeout),
@@ -175,7 +179,8 @@ impl Settings {
 
     /// Unsets the SASL settings of `lower` that would defeat those of this layer.
     fn unset_sasl_conflicts_in(&self, lower: &mut Self) {
-        // This layer names a login. A lower `jaas` beside its `sasl` would be an error.
+        // This layer's login replaces a lower `jaas`, because `resolve` refuses `sasl` and `jaas`
+        // together.
         if self.sasl.is_some() || self.jaas.is_some() {
             lower.jaas = None;
         }
@@ -209,7 +214,8 @@ impl Settings {
         self.servers.as_ref().is_some_and(|all| all.servers.iter().all(|server| server.security == Security::Plain))
     }
 
-    /// Returns the name of a setting that has no effect without a SASL login.
+    /// Finds a setting that is set and needs a SASL login. Returns its name and that of its Java
+    /// property, for an error message.
     fn setting_that_needs_login(&self) -> Option<&'static str> {
         let KerberosSettings { service, server_principal, server_realm, canonicalize_host } = &self.kerberos;
         let settings = [
@@ -304,8 +310,8 @@ impl Settings {
         for warning in &settings.warnings {
             tracing::warn!(target: "zk::settings", "{warning}");
         }
-        // The flag dates from `or`. Since then, a higher layer or the program may have turned TLS
-        // off, or replaced the servers.
+        // Check that the conflict still exists. After `or` recorded it, a higher layer or the
+        // program may have turned TLS off, or replaced the servers.
         if settings.has_tls_conflict && settings.tls.is_enabled() && settings.has_only_plain_servers() {
             let reason = "it applies to no server, because servers, ZK_SERVERS or zookeeper.connect of a lower \
                           layer marks all as tcp://: delete that, or set the servers in the layer that turns TLS on";
@@ -385,7 +391,8 @@ impl fmt::Debug for Settings {
             .field("fail_fast", &self.fail_fast)
             .field("read_only", &self.read_only)
             .field("container_ancestors", &self.container_ancestors)
-            // The id of a digest is the hash of a password, or by mistake the password.
+            // Show only the count, because a `digest` entry has a password's hash, or by mistake
+            // the password itself.
             .field("default_acl_entries", &self.default_acl.as_ref().map(Vec::len))
             .field("auth", &self.auth)
             .field("sasl", &self.sasl)

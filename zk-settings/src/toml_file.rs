@@ -13,8 +13,8 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, is too large or is blank, or with the line of a syntax
-    /// error, an unknown key or an invalid value.
+    /// Fails if the file cannot be read, is too large or is blank. Also fails on a syntax error, an
+    /// unknown key or an invalid value, and then names the line.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let timeout = None;
         let (name, bytes) = file::read(path.as_ref(), timeout)?;

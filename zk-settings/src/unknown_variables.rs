@@ -9,7 +9,7 @@ use crate::{
     settings::Settings,
 };
 
-/// A variable `ZK_…` with a word that begins like this is, or was meant to be, a security setting.
+/// A `ZK_` variable whose name contains one of these looks like a security setting.
 const SECURITY_WORDS: [&str; 14] = [
     "_ACL",
     "_AUTH",
@@ -30,7 +30,7 @@ const SECURITY_WORDS: [&str; 14] = [
 /// In a name with one of these words, `false` turns security on: `ZK_TLS_DISABLED=false`.
 const NEGATIONS: [&str; 4] = ["_DISABLE", "_NO_", "_SKIP", "_WITHOUT"];
 
-/// Words that name no feature, such as all but `TLS` in `ZK_CLIENT_USE_TLS`.
+/// Filler words in a variable's name. Without them, `ZK_CLIENT_USE_TLS` just says `TLS`.
 const NEUTRAL_WORDS: [&str; 5] = ["ZK", "CLIENT", "ENABLE", "ENABLED", "USE"];
 
 impl Settings {
@@ -107,9 +107,9 @@ fn belongs_to_another_program(name: &str) -> bool {
     if name.contains("_DEFAULT_ACL") {
         return false;
     }
-    // Remove the two topics, and see whether a security word remains: none does in `ZK_ACL_MODE`,
-    // but one does in `ZK_TLS_ACL`. `_AUTHOR` is the start of `_AUTHORIZATION`, which would
-    // otherwise match `_AUTH`.
+    // Remove the words for ACLs and authorization, and see whether a security word remains: none
+    // does in `ZK_ACL_MODE`, but one does in `ZK_TLS_ACL`. `_AUTHOR` is the start of
+    // `_AUTHORIZATION`, which would otherwise match `_AUTH`.
     let rest = name.replace("_ACL", "").replace("_AUTHOR", "");
     !SECURITY_WORDS.iter().any(|word| rest.contains(word))
 }

@@ -46,8 +46,8 @@ pub(crate) fn count(text: &str) -> Result<usize, &'static str> {
     }
 }
 
-/// Parses `true` or `false`, in any case. Java reads every other word as false, so that `yes`
-/// would silently turn TLS off.
+/// Parses `true` or `false`, ignoring case. Other words are an error. Reading them as false, as
+/// Java does, would let `yes` silently turn TLS off.
 pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
     text.trim().to_ascii_lowercase().parse().map_err(|_| "expected true or false")
 }

@@ -21,8 +21,8 @@
 //! library, so a test can use whichever it likes.
 //!
 //! [`server`] is an in-memory ZooKeeper server, written as a sans-IO state machine, and
-//! [`TestServer`] serves it on a port of the loopback interface: the same answers in a millisecond,
-//! without Java, and with faults on demand.
+//! [`TestServer`] serves it on a port of the loopback interface. It gives a real server's answers
+//! in a millisecond, needs no Java, and injects faults on demand.
 //!
 //! [`sim`] runs clients, servers and a network in virtual time, from one seed. The guide in the
 //! documentation of `zk-tokio` has a chapter on testing a program with these tools.

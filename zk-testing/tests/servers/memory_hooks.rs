@@ -61,7 +61,7 @@ fn an_expired_session_is_refused_and_its_nodes_are_gone() {
 }
 
 #[test]
-fn a_cut_connection_can_be_replaced() {
+fn a_session_can_be_resumed_after_its_connection_is_cut() {
     let server = TestServer::start().unwrap();
     let mut one = Client::connect(server.address());
     let mut two = Client::connect(server.address());

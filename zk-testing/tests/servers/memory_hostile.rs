@@ -1,4 +1,5 @@
-//! Invalid input to the in-memory server, which must only close that connection.
+//! Sends invalid input to the in-memory server. The server may close the sender's connection, but
+//! must keep serving other clients.
 //!
 //! `sized(quick, full)` picks the number of seeds: `full` if `ZK_TEST_FULL` is set, as in CI.
 
@@ -31,7 +32,8 @@ impl ClockedServer {
         let mut options = Options::default();
         options.version = version;
         options.output_limit_bytes = 1 << 20;
-        Self { server: Server::new(options, 7), now: Instant::ORIGIN }
+        let seed = 7;
+        Self { server: Server::new(options, seed), now: Instant::ORIGIN }
     }
 
     /// Opens a connection without a session.
@@ -85,7 +87,7 @@ impl ClockedServer {
 fn random_bytes_close_at_most_their_own_connection() {
     for seed in 0..sized(100, 2000) {
         let mut rng = Rng::new(seed);
-        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
+        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed).unwrap() % VERSIONS.len()]);
         // A third of the seeds send their bytes in place of the handshake.
         let connection = if seed % 3 == 0 { fixture.dial() } else { fixture.connect() };
         for _ in 0..20 {
@@ -106,10 +108,10 @@ fn corrupted_requests_close_at_most_their_own_connection() {
     let samples = samples();
     for seed in 0..sized(200, 4000) {
         let mut rng = Rng::new(seed);
-        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
+        let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed).unwrap() % VERSIONS.len()]);
         let mut connection = fixture.connect();
         for _ in 0..40 {
-            // `wants_close` stays true after `input` has closed the connection.
+            // Reconnect if the last request caused a close. `wants_close` stays true afterwards.
             if fixture.server.wants_close(connection) {
                 connection = fixture.connect();
             }

@@ -59,7 +59,7 @@ fn refusing_is_for_new_connections_only() -> io::Result<()> {
 }
 
 #[test]
-fn a_black_hole_swallows_only_its_own_direction() -> io::Result<()> {
+fn a_black_hole_holds_back_only_its_own_direction() -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let proxy = Proxy::start(listener.local_addr()?)?;
     let mut client = connect(&proxy)?;

@@ -67,7 +67,8 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
     let other = (leader + 2) % 3;
 
     // `silence` stalls the leader's traffic to the follower. `sever` closes connections, here to
-    // both other members. Each fault is named by the node that is written during it.
+    // both other members. `fault` is also the path of a node that the leader creates during the
+    // partition, and that the follower must have afterwards.
     for fault in ["/silenced", "/severed"] {
         if fault == "/silenced" {
             peers.silence(leader, follower);
@@ -79,7 +80,7 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
         // Wait until the follower reports that it does not serve (`Ok(None)`). Errors are retried,
         // because it may not answer while it changes its state.
         while !matches!(ensemble.server(follower).mode(), Ok(None)) {
-            assert!(Instant::now() < deadline, "{fault}: it still serves");
+            assert!(Instant::now() < deadline, "{fault}: the follower still serves");
             thread::sleep(Duration::from_millis(50));
         }
         ensemble.server(leader).create_node(fault)?;

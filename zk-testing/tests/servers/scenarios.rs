@@ -11,8 +11,9 @@ use zk_testing::conformance::{self, Setting};
 // `conformance_groups!([callback] [arguments])` expands to one call for each group:
 // `callback! { [arguments] group group_needs { scenario needs ... } }`.
 
-/// Inserts `group::name` into `$tests` for each scenario that can run in `$setting`. The *needs* of
-/// a scenario or group are what it requires of a setting.
+/// Inserts `group::name` into `$tests` for each scenario that can run in `$setting`. A *setting* is
+/// a test environment, and the *needs* of a scenario or group are its requirements.
+/// `conformance_if_for!` emits its block only if the setting meets both lists of needs.
 macro_rules! collect_for_setting {
     ([$tests:ident $setting:ident] $group:ident $group_needs:tt { $($name:ident $needs:tt)+ }) => {
         $(zk_testing::conformance_if_for! { $setting $group_needs $needs {
@@ -34,7 +35,8 @@ fn macros_and_suites_run_the_same_scenarios() {
         ($($setting:ident)+) => {$({
             let mut tests = BTreeSet::new();
             zk_testing::conformance_groups!([collect_for_setting] [tests $setting]);
-            // `conformance!` selects as `collect_for_setting` does, and `Suite` as `selected` does.
+            // `tests` has the scenarios that `conformance!` would run, and `selected` returns those
+            // that `Suite` would run.
             assert_eq!(tests, conformance::selected(Setting::$setting), "{}", stringify!($setting));
         })+};
     }

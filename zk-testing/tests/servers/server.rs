@@ -19,12 +19,18 @@ fn data_survives_a_kill_and_a_stop_but_not_a_wipe() -> io::Result<()> {
     }
     let server = Server::start()?;
     assert_eq!(server.mode()?, Some(Mode::Standalone));
-    assert!(server.start_again().is_err() && server.wipe().is_err(), "it is running");
+    assert!(server.start_again().is_err() && server.wipe().is_err(), "both must fail on a running server");
     server.create_node("/a/b/c")?;
 
     server.kill()?;
-    assert!(server.four_letter("ruok").is_err() && server.wait_ready(Duration::from_secs(1)).is_err(), "it is down");
-    assert!(server.stop().is_err() && server.kill().is_err() && server.pause().is_err(), "it is down");
+    assert!(
+        server.four_letter("ruok").is_err() && server.wait_ready(Duration::from_secs(1)).is_err(),
+        "each must fail on a killed server"
+    );
+    assert!(
+        server.stop().is_err() && server.kill().is_err() && server.pause().is_err(),
+        "each must fail on a killed server"
+    );
     server.start_again()?;
     assert!(server.node_exists("/a/b/c")?, "after a kill");
 
@@ -53,7 +59,7 @@ fn a_paused_server_is_silent_until_it_is_resumed() -> io::Result<()> {
     let mut stream = TcpStream::connect(server.address())?;
     stream.set_read_timeout(Some(Duration::from_millis(300)))?;
     stream.write_all(b"ruok")?;
-    assert!(stream.read(&mut [0]).is_err(), "nothing comes");
+    assert!(stream.read(&mut [0]).is_err(), "a paused server must not answer");
 
     server.resume()?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -128,7 +134,7 @@ fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
 /// A killed test process runs no destructor. The watchdog process that starts with each server must
 /// then kill the server and remove its files.
 #[test]
-fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
+fn a_server_ends_when_the_test_process_is_killed() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }
@@ -145,7 +151,7 @@ fn a_server_ends_when_its_process_is_killed() -> io::Result<()> {
 /// The shared server lives in a static, which Rust never drops. So even after a normal exit, the
 /// server's watchdog process has to clean up.
 #[test]
-fn the_shared_server_ends_when_its_process_does() -> io::Result<()> {
+fn the_shared_server_ends_when_the_test_process_exits() -> io::Result<()> {
     if skip::without_server() {
         return Ok(());
     }

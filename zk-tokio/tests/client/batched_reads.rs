@@ -82,10 +82,13 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     let batched = read_concurrently(&client.with_small_nodes(20_000), &paths).await;
     let after = requests_received(&server).unwrap();
 
-    assert!(single == batched, "a caller can tell the difference");
+    assert!(single == batched, "batched and single reads gave different results");
     // 52 reads of 20,000 bytes fit into 1 MiB, which makes 20 requests. The server also counts
     // heartbeats and the `srvr` commands.
-    assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
+    let single_requests = between - before;
+    let batched_requests = after - between;
+    assert!(single_requests >= 1000, "single reads took {single_requests} requests");
+    assert!(batched_requests < 30, "batched reads took {batched_requests} requests");
 }
 
 fn cluster_with_large_buffers() -> Cluster {
@@ -173,9 +176,9 @@ async fn a_leaf_costs_one_read_and_reads_are_batched_only_on_request() {
     let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
     let small = plain.with_small_nodes(4);
-    // A walk that needs no data can batch its reads only by fetching the data anyway: `multiRead`
-    // allows `getData`, but neither `exists` nor `getChildren2`. If nodes may exceed 4 KiB, the
-    // unwanted data costs more than batching saves. So with `larger`, such a walk does not batch.
+    // Paths-only and stats-only walks need each node's `Stat`, but not its data. In a `multiRead`,
+    // only `getData` returns a `Stat`, so batching makes them download the data too. That pays off
+    // only for nodes of up to 4 KiB. With the 5,000 bytes assumed here, they do not batch.
     let larger = plain.with_small_nodes(5_000);
     // The root's data and child list are read singly. The rest takes five batches: one for the
     // parents' data, one for their child lists, and three for the 300 leaves.
@@ -237,7 +240,7 @@ async fn long_child_lists_are_not_batched() {
     let cached = TreeCache::new(&client, "/t").unwrap().synced().await.unwrap().len();
 
     // `/t`, the three parents, and their children.
-    assert_eq!(cached, 4 + 3 * NAMES);
+    assert_eq!(cached, 1 + 3 + 3 * NAMES);
     // The largest reply contains one child list, not several.
     assert!((1000 * NAMES..1010 * NAMES).contains(&server.peaks().reply_bytes), "{:?}", server.peaks());
 }
@@ -254,14 +257,16 @@ async fn long_child_names_do_not_count_as_oversized_data() {
 
     read_concurrently(&client, &paths).await;
 
-    // Oversized data would have stopped the batching of `getData`. An oversized list must not.
+    // A client stops batching `getData` when it finds more data than assumed. Here only a child
+    // list was too large, so the two reads must still share a batch.
     assert_eq!(server.requests()[&OpCode::MultiRead] - before, 1);
     assert_eq!(client.metrics().oversized_node_bytes, 0);
 }
 
-/// If the client discarded a large batch reply and resent its reads, they would come after the
-/// deletes and find no nodes. So it accepts up to `n * LIMIT` bytes for a batch of `n` reads, and
-/// fails only a read whose own result exceeds `LIMIT`.
+/// Pipelines reads of large nodes, followed by deletes of those nodes. The client must not discard
+/// the large batch reply and resend the reads, because they would then follow the deletes and find
+/// no nodes. Instead, it accepts up to `n * LIMIT` bytes for a batch of `n` reads, and fails only a
+/// read whose own result exceeds `LIMIT`.
 #[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;

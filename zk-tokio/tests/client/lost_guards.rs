@@ -1,4 +1,4 @@
-//! When the node of a lost guard is deleted: a table of programs, and what an outage does to each.
+//! Tests when the client deletes a lost guard's node, for each way in which a holder may react.
 //!
 //! A holder runs a job of 60 s, while a rival process waits for its lock. The only server goes down
 //! for 8 s. A guard is *lost* after at most 7.5 s without a reply (three quarters of the 10 s
@@ -8,9 +8,9 @@
 //! may overlap. If it keeps the node, all contenders may hang. It deletes the node in three cases:
 //!
 //! * the guard is dropped;
-//! * `lost()` returns;
-//! * the client acquires the same path after the guard has *reported* its loss, for example through
-//!   `status()`.
+//! * the program awaits the guard's `lost()`, and that call returns;
+//! * any task of the same client starts to acquire the same path, after the guard has *reported*
+//!   its loss. A guard has reported it once a method such as `status()` has told the program.
 //!
 //! No rule suits every program, so some rows expect an overlap or a hang.
 //! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` weighs the alternatives.
@@ -43,7 +43,8 @@ struct Program {
     recipe: Recipe,
     detection: Detection,
     reaction: Reaction,
-    /// How other tasks of the holder's client acquire the same recipe, every 5 s.
+    /// If set, another task of the holder's client acquires the same recipe every 5 s, in this
+    /// mode.
     other_tasks: Option<AcquireMode>,
 }
 
@@ -77,7 +78,7 @@ enum Recipe {
     QueueItem,
 }
 
-/// How the holder notices its loss. If it has several guards, only one of them tells it.
+/// How the holder notices its loss. If it has several guards, it learns of the loss from just one.
 #[derive(Clone, Copy, Debug)]
 enum Detection {
     NeverChecks,
@@ -91,7 +92,7 @@ enum Detection {
     AwaitsLost,
     /// It awaits `lost()` of one lock within a `MultiLock`.
     AwaitsLostOfOneLock,
-    /// It stops at the first status other than held.
+    /// It treats any status other than `Held` as a loss, even `InDoubt` (disconnected).
     StopsWhenInDoubt,
     /// When the status becomes `InDoubt`, it sleeps until that status's `valid_until` deadline.
     AwaitsInDoubtDeadline,
@@ -99,7 +100,8 @@ enum Detection {
     AwaitsClientState,
     /// It sends a transaction through the guard every 3 s, until one fails.
     AwaitsTransactionError,
-    /// As `AwaitsTransactionError`, but it stops when one takes 7 s, which is within the outage.
+    /// It sends a transaction through the guard every 3 s, until one hits the holder's own 7 s
+    /// timeout.
     TransactionTimesOut,
 }
 
@@ -137,8 +139,8 @@ enum Outcome {
 
 /// Each row is `(program(Recipe, Detection, Reaction), Outcome)`.
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
-    // Until a holder checks its guard, it keeps its node, whatever its client does. The one that
-    // polls rarely checks long after the outage, and then stops at once.
+    // An unchecked guard reports no loss, so acquires by other tasks do not delete its node.
+    // `PollsStatusRarely` sees the loss long after the outage, and then stops its job at once.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Timed), HandsOver),
@@ -181,7 +183,7 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Multi, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
     // The holder has stopped, but neither drops its guard nor acquires again.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
-    // `take` names no item, so it does not count as acquiring the same path.
+    // `WorkQueue::take` asks for any item, so it does not count as acquiring the lost item's path.
     (program(QueueItem, PollsStatus, Acquire(AcquireMode::Wait)), Hang),
     // These holders infer the loss from the client's state, `InDoubt` or a timer, so the guard
     // itself never reports it. The old node stays, and their new acquire waits behind it.
@@ -194,7 +196,7 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
 ];
 
 #[tokio::test(start_paused = true)]
-async fn each_program_has_the_outcome_that_the_rule_gives_it() {
+async fn each_program_has_its_expected_outcome() {
     let mut mismatches = Vec::new();
     for (program, expected) in EXPECTED_OUTCOMES {
         let outcome = LocalSet::new().run_until(run(program)).await;
@@ -238,7 +240,8 @@ async fn run(program: &Program) -> Outcome {
     outcome
 }
 
-/// Refuses connections for 8 s. The restarts renew the sessions, so that none expires.
+/// Refuses connections for 8 s. The first `restart` cuts the open connections. Each `restart` also
+/// resets the server's session timers, so that no session expires.
 async fn outage(cluster: &Cluster) {
     sleep(2 * SECOND).await;
     cluster.refuse_connections(true);
@@ -250,9 +253,11 @@ async fn outage(cluster: &Cluster) {
     cluster.refuse_connections(false);
 }
 
-/// Detects overlaps. Each working holder adds its share to a common load, which must not exceed
-/// this value. An exclusive holder adds all of it, the holder of one of three leases a third, and a
-/// reader 1, so that many readers can work together but none beside a writer.
+/// The highest load that is not an overlap. Each holder adds to a shared load while it works:
+///
+/// * an exclusive holder adds `CAPACITY`;
+/// * the holder of one of three leases adds a third of `CAPACITY`;
+/// * a reader adds 1, so that it can work beside other readers, but not beside a writer.
 const CAPACITY: u32 = 300;
 
 /// Samples the load until well after the end of the first holder's job. The rival competes forever,
@@ -412,32 +417,32 @@ impl Guard {
             StopsWhenInDoubt => poll_every(SECOND, || self.status() != LockStatus::Held).await,
             PollsValidUntil => match self {
                 Self::Multi(all) => poll_every(SECOND, || all.valid_until().is_none()).await,
-                _ => poll_every(SECOND, || self.lock().valid_until().is_none()).await,
+                _ => poll_every(SECOND, || self.lock_guard().valid_until().is_none()).await,
             },
             AwaitsChanged => {
                 let mut status = LockStatus::Held;
                 while !is_lost(status) {
-                    status = self.lock().changed(status).await;
+                    status = self.lock_guard().changed(status).await;
                 }
             }
-            AwaitsRevoked => self.lock().revoked().await,
+            AwaitsRevoked => self.lock_guard().revoked().await,
             AwaitsLost => self.lost().await,
-            AwaitsLostOfOneLock => _ = self.lock().lost().await,
-            AwaitsInDoubtDeadline => match self.lock().changed(LockStatus::Held).await {
+            AwaitsLostOfOneLock => _ = self.lock_guard().lost().await,
+            AwaitsInDoubtDeadline => match self.lock_guard().changed(LockStatus::Held).await {
                 LockStatus::InDoubt { valid_until } => client.sleep_until(valid_until).await.unwrap(),
-                status => panic!("{status:?}"),
+                status => panic!("expected InDoubt, got {status:?}"),
             },
             AwaitsClientState => {
                 let mut states = client.states();
                 while states.next().await != Some(State::PresumedLost) {}
             }
             AwaitsTransactionError => {
-                while self.lock().transaction().await.is_ok() {
+                while self.lock_guard().transaction().await.is_ok() {
                     sleep(3 * SECOND).await;
                 }
             }
             TransactionTimesOut => {
-                while timeout(7 * SECOND, self.lock().transaction()).await.is_ok() {
+                while timeout(7 * SECOND, self.lock_guard().transaction()).await.is_ok() {
                     sleep(3 * SECOND).await;
                 }
             }
@@ -448,7 +453,7 @@ impl Guard {
         match self {
             Self::Leases(leases) => leases[0].status(),
             Self::QueueItem(delivery) => delivery.status(),
-            _ => self.lock().status(),
+            _ => self.lock_guard().status(),
         }
     }
 
@@ -462,11 +467,12 @@ impl Guard {
                 _ = first.lost() => {}
                 _ = second.lost() => {}
             },
-            _ => _ = self.lock().lost().await,
+            _ => _ = self.lock_guard().lost().await,
         }
     }
 
-    fn lock(&self) -> &LockGuard {
+    /// Returns the guard of the lock at `PATH`.
+    fn lock_guard(&self) -> &LockGuard {
         match self {
             Self::Lock(guard) | Self::Two(guard, _) => guard,
             Self::Write(guard) => guard,

@@ -58,11 +58,12 @@ async fn writes_succeed_in_the_next_session() {
 /// ClickHouse Keeper can still apply a write after the client has given up its session. A second
 /// client imitates that: it sends the same data, with the same expected version, as the lost write.
 #[tokio::test(start_paused = true)]
-async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
+async fn a_write_is_applied_once_even_if_its_lost_attempt_arrives_late() {
     for recipe in [Recipe::SharedValue, Recipe::Transact] {
         let mut outcomes = Vec::new();
-        // The late write moves by half a round trip per step. The first step is after `append` has
-        // read `/v`, as it must be for a real lost write. The last is after `append` has finished.
+        // The late write is sent after `step` half round trips. By step 3, `append` has read `/v`;
+        // a real lost write could not come before that read. By the last step, `append` has
+        // finished.
         for step in 3..60 {
             let cluster = Cluster::new();
             let client = cluster.connect().await.unwrap();

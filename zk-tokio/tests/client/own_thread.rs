@@ -21,10 +21,10 @@ fn builder(server: &TestServer, session_timeout: Duration) -> Builder {
     zk_tokio::builder(&server.connect_string()).unwrap().session_timeout(session_timeout)
 }
 
-/// A client with what it loses if its session expires: a lock, and a group membership.
+/// A client that holds a lock and a group membership, both of which end with its session.
 struct Holdings {
     client: Client,
-    session: Option<SessionId>,
+    first_session: Option<SessionId>,
     lock: LockGuard,
     membership: Membership,
 }
@@ -34,7 +34,7 @@ impl Holdings {
         let lock = Lock::new(&client, &format!("{root}/lock")).unwrap().acquire().await.unwrap();
         let membership = Group::new(&client, &format!("{root}/group")).unwrap().join("me", b"").unwrap();
         membership.joined().await.unwrap();
-        Self { session: client.session(), client, lock, membership }
+        Self { first_session: client.session(), client, lock, membership }
     }
 }
 
@@ -63,17 +63,17 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         let stalled_members = member_names("/stalled");
         assert_eq!(dedicated_members.len(), 1);
         assert_eq!(stalled_members.len(), 1);
-        let owner = |root: &str, entry: &[String]| {
-            server.get(&format!("{root}/group/{}", entry[0])).map(|(_, stat)| stat.ephemeral_owner)
+        let owner = |root: &str, members: &[String]| {
+            server.get(&format!("{root}/group/{}", members[0])).map(|(_, stat)| stat.ephemeral_owner)
         };
 
         block_all_workers(blocked).await;
 
         // The dedicated thread kept sending pings, so its client has lost nothing.
         dedicated.client.sync("/").await.unwrap();
-        assert_eq!(dedicated.client.session(), dedicated.session);
+        assert_eq!(dedicated.client.session(), dedicated.first_session);
         assert_eq!(dedicated.lock.status(), LockStatus::Held);
-        assert_eq!(owner("/dedicated", &dedicated_members), dedicated.session, "it is registered as before");
+        assert_eq!(owner("/dedicated", &dedicated_members), dedicated.first_session, "its member node must remain");
         assert_eq!(dedicated.client.last_loss(), None);
         assert_eq!(server.children("/dedicated/lock").unwrap().len(), 1);
 
@@ -83,8 +83,8 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         let loss = stalled.client.last_loss().unwrap();
         // `late` counts from the timer that the client missed, so it can be less than `blocked`.
         assert!(matches!(loss.cause, LossCause::ProgramStalled { late } if late >= blocked / 2), "{loss:#}");
-        assert_ne!(stalled.client.session(), stalled.session, "the servers have let the old session expire");
-        assert_ne!(owner("/stalled", &stalled_members), stalled.session, "its old entry is gone");
+        assert_ne!(stalled.client.session(), stalled.first_session, "the old session must have expired");
+        assert_ne!(owner("/stalled", &stalled_members), stalled.first_session, "the old member node must be gone");
         assert_eq!(server.children("/stalled/lock").unwrap_or_default().len(), 0);
         // Dropping a membership leaves the group, so both had to live until here.
         drop((dedicated.membership, stalled.membership));

@@ -65,7 +65,8 @@ async fn errors_of_batched_reads_and_transactions_count_by_code() {
     let cluster = Cluster::new();
     // Declaring that nodes have at most 100 bytes lets the client batch reads into `multiRead`.
     let client = cluster.connect().await.unwrap().with_small_nodes(100);
-    // A successful transaction counts no error. The failed one below counts only its cause.
+    // A successful transaction counts no error. The failed one below counts only the `NodeExists`
+    // of `/a`.
     client.multi().create("/a", b"").await.unwrap();
 
     client.multi().check("/a", None).create("/a", b"").create("/b", b"").await.unwrap_err();

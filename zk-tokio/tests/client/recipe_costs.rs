@@ -1,6 +1,6 @@
-//! Compares the cost of an operation of a recipe on few nodes and on ten times as many: in requests
-//! to the server, and in allocations of the client, which grow with its work.
-//! The last test checks that a very long queue works at all.
+//! Checks that a recipe's operations cost about the same with ten times as many nodes. The cost is
+//! the number of requests, and the client's allocations as a measure of its work. The last test
+//! checks that a very long queue works at all.
 //!
 //! `sized(a, b)` is `a` in a quick test run, and `b` if `ZK_TEST_FULL` is set.
 
@@ -77,7 +77,8 @@ impl TestContext {
         self.runtime.block_on(repeat(10));
         let before = self.server.requests();
         let used = measure(|| self.runtime.block_on(repeat(OPERATIONS)));
-        // Rounded, because the client makes a few requests in the background.
+        // Round the requests per operation to the nearest integer, to ignore rare background
+        // requests.
         let counts = self.server.requests().into_iter();
         let requests = counts.map(|(op, count)| {
             let count = count - before.get(&op).copied().unwrap_or(0);
@@ -130,7 +131,7 @@ fn taking_from_a_queue_costs_the_same_however_long_it_is() {
 }
 
 #[test]
-fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
+fn putting_and_taking_an_urgent_item_costs_the_same_in_a_long_priority_queue() {
     // An item's name has its encoded priority (here 0 to 6), a 36-character id and a sequence
     // number.
     let name = |number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number);
@@ -183,7 +184,7 @@ fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
 }
 
 #[test]
-fn a_new_child_costs_a_children_cache_the_same_among_many() {
+fn seeing_a_new_child_costs_the_same_in_a_large_children_cache() {
     let requests = assert_constant_cost("/a", numbered_name, |context| {
         let cache = ChildrenCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
@@ -200,7 +201,7 @@ fn a_new_child_costs_a_children_cache_the_same_among_many() {
 }
 
 #[test]
-fn a_value_that_was_set_costs_a_map_the_same_among_many() {
+fn seeing_a_changed_value_costs_the_same_in_a_large_map() {
     assert_constant_cost("/a", numbered_name, |context| {
         let map = SharedMap::new(&context.client, "/a", Utf8).unwrap();
         context.runtime.block_on(map.ready()).unwrap();
@@ -232,7 +233,7 @@ fn a_new_member_costs_the_others_the_same_in_a_large_group() {
 }
 
 #[test]
-fn an_event_of_a_group_costs_the_same_in_a_large_one() {
+fn a_join_event_costs_the_same_in_a_large_group() {
     assert_constant_cost("/a", numbered_name, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();

@@ -1,5 +1,5 @@
-//! Behaviour on tokio alone: its kinds of runtimes, its clock, drivers in tasks of the program, and
-//! the ways to connect, with their errors.
+//! Tokio-specific tests: runtime flavours, the paused clock, the ways to connect and their errors,
+//! and spawning the *driver*, the future that does a client's I/O.
 
 use std::{io, time::Duration};
 
@@ -73,7 +73,7 @@ fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
 }
 
 #[test]
-fn the_driving_future_moves_between_threads() {
+fn the_driver_can_be_spawned_on_a_multi_thread_runtime() {
     let server = TestServer::start().unwrap();
     many_threads().block_on(async {
         // `build` takes a random seed, and leaves it to the caller to run the driver.

@@ -26,7 +26,8 @@ const CHANGED_ENTRY: &str = "n77";
 /// Measures each recipe. For a queue, the operation takes an item. For a cache, map or group, it
 /// writes a node and waits until the recipe's local view shows the write.
 ///
-/// [`run`](crate::run) leaves this workload out, because its future is not `Send`.
+/// [`crate::run`], which runs the other workloads, leaves this one out because its future is not
+/// `Send`.
 pub async fn run<R: Runtime>(args: Args) {
     let client = &R::connect(&args.server, Duration::from_secs(30)).await;
     let comparison = Comparison { client, many: args.operations.max(FEW) };

@@ -95,7 +95,7 @@ pub async fn run<R: Runtime>(args: Args) {
     }
 }
 
-/// Runs the workload [`Workload::Burst`] on a client with options of its own.
+/// Runs the workload [`Workload::Burst`] on a client that the caller has configured.
 pub async fn burst<R: Runtime>(client: Client, args: &Args) {
     bench_harness::burst::run(&BenchClient::<R> { client, runtime: PhantomData }, args).await;
 }

@@ -87,7 +87,7 @@ fn outage(fleet: &mut Fleet, length: Duration) -> Result<CacheRecovery> {
     fleet.wait_for_views(Instant::now())
 }
 
-/// Changes nodes, and waits for the rest of the time.
+/// Changes nodes, and then sleeps until `time` has passed since the call.
 fn change_during(fleet: &mut Fleet, time: Duration) -> Result<()> {
     let began = Instant::now();
     fleet.tree.change(fleet.servers.admin_client()?)?;

@@ -1,7 +1,8 @@
 //! Starts the clients of one library, and observes them during an event such as an outage.
 //!
-//! A client's *view* is the tree according to its cache's events. [`bench_harness::fleet`] lists
-//! the commands with which the runner queries the clients.
+//! Each client caches a tree, holds a lock, keeps a registration node, and makes periodic calls.
+//! Its *view* is the tree as reconstructed from the changes that its cache has reported.
+//! [`bench_harness::fleet`] lists the commands with which the runner queries the clients.
 
 use std::{
     process::Command,
@@ -48,8 +49,7 @@ impl Fleet {
     /// Starts servers and clients. The clients start one after the other, as in a deploy.
     pub(super) fn start(program: &[String], size: usize) -> Result<Self> {
         let mut servers = Servers::start()?;
-        // Create the parents of each client's lock, its registration,
-        // and the state node that it reads and writes.
+        // Create the parent nodes, and for each client the state node that its periodic calls use.
         let admin_client = servers.admin_client()?;
         write_in_bulk(admin_client, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
         write_in_bulk(admin_client, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
@@ -94,7 +94,8 @@ impl Fleet {
         let [locks_lost, presumed_lost, failed_calls, slowest_us] = self.process.ask("counts")?[..] else {
             return Err("the client did not answer with four counts".into());
         };
-        // Check the contents of the caches too, not only the views built from their events.
+        // Check the contents of the caches too, not only the views built from their reported
+        // changes.
         let wrong = self.count_wrong("caches")?;
         // Hashing all caches has delayed the clients' periodic calls. Let those calls finish, so
         // that they do not count as slow calls of the next event.
@@ -124,7 +125,7 @@ impl Fleet {
         }
     }
 
-    /// Returns how many clients answer `command` with a digest that differs from the tree's.
+    /// Returns how many clients answer `command` with a hash that differs from the actual tree's.
     fn count_wrong(&mut self, command: &str) -> Result<usize> {
         let expected = self.tree.digest();
         Ok(self.size - self.process.ask(command)?.into_iter().filter(|digest| *digest == expected).count())
@@ -146,7 +147,8 @@ impl Fleet {
         Ok(false)
     }
 
-    /// Returns whether all clients work, and the leader has their registrations and locks.
+    /// Returns whether all clients are connected and *working*, and the ensemble's leader has their
+    /// registrations and locks. A working client holds its lock, and has no call pending for 1 s.
     fn is_healthy(&mut self) -> Result<bool> {
         if self.servers.connections() != self.size || self.process.ask("working")? != [self.size as u64] {
             return Ok(false);

@@ -22,7 +22,7 @@ pub(super) struct LibraryResults {
 /// The measurements of one event in one round.
 pub(super) struct Figures {
     pub(super) locks_lost: u64,
-    /// The lost locks that were given up because their session could have expired.
+    /// How many of `locks_lost` the clients gave up because their session might have expired.
     pub(super) presumed_lost: u64,
     pub(super) failed_calls: u64,
     pub(super) slowest_call: Duration,

@@ -28,8 +28,8 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start() -> Result<Self> {
-        // The times are from ZooKeeper's sample configuration. By default, `Builder` turns Java's
-        // optimizing compiler off, so it does not compete with the fleet for the cores after each
+        // The times are from ZooKeeper's sample configuration. Java's optimizing compiler stays off
+        // (`Builder`'s default), because it would compete with the fleet for CPU after each
         // restart.
         let ensemble = Builder::new()
             .tick_time(Duration::from_secs(2))

@@ -49,7 +49,8 @@ impl Tree {
         write_in_bulk(client, ops.into_iter())
     }
 
-    /// Sets the data of all nodes in turn, each by a request, without waiting in between.
+    /// Pipelines `BURST_WRITES` separate writes, cycling through the leaves, and awaits the
+    /// replies.
     pub(super) fn burst(&mut self, client: &Client) -> Result<()> {
         let paths: Vec<_> = self.leaves.keys().cycle().take(BURST_WRITES).cloned().collect();
         let replies: Vec<_> = paths.iter().map(|path| client.set_data(path, self.next_data(path)).send()).collect();

@@ -5,6 +5,7 @@
 macro_rules! programs {
     ($($name:ident $(needs $feature:literal)?),* $(,)?) => {$(
         #[doc = concat!("The source of the example `", stringify!($name), "`.")]
+        // Without `needs`, the condition is an empty `all()`, which is true.
         #[cfg_attr(all($(feature = $feature)?), doc = "\n```no_run")]
         #[cfg_attr(not(all($(feature = $feature)?)), doc = "\n```ignore")]
         #[doc = include_str!(concat!("../../../examples/", stringify!($name), ".rs"))]

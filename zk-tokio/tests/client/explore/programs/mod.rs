@@ -125,7 +125,7 @@ fn the_metadata_store_loses_no_change() {
                 columns.push(column.to_owned());
                 match store.put("orders", columns, version).await {
                     Ok(Some(_)) => return Ok(()),
-                    // A write that reports a conflict must not have been applied.
+                    // `None` reports a version conflict, so the write must not have been applied.
                     Ok(None) => assert!(!node_text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
                     Err(error) => assert!(is_caused_by_fault(&error), "{error}"),
                 }
@@ -141,7 +141,7 @@ fn the_metadata_store_loses_no_change() {
 }
 
 struct Withdrawal {
-    /// Has two entries if the outcome is unknown.
+    /// What the call may have withdrawn. If its outcome is unknown, this is both 0 and the amount.
     possible_amounts: Vec<i64>,
     token: FencingToken,
 }
@@ -167,11 +167,11 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
         let (first, second) = tokio::try_join!(withdraw(30), withdraw(5))?;
 
         let withdrawn = 100 - node_text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
-        // The total must be the sum of one possible amount from each call.
-        assert!(
-            first.possible_amounts.iter().any(|one| second.possible_amounts.contains(&(withdrawn - one))),
-            "{withdrawn}"
-        );
+        let is_possible_total = first
+            .possible_amounts
+            .iter()
+            .any(|by_first| second.possible_amounts.iter().any(|by_second| by_first + by_second == withdrawn));
+        assert!(is_possible_total, "the two withdrawals cannot add up to {withdrawn}");
 
         // The tokens also fence an external resource: it refuses the earlier holder.
         let mut disk = fenced_lock::Disk::default();
@@ -193,8 +193,9 @@ fn exported_metrics_count_each_outcome_once() {
 
         let exported = client.metrics().to_prometheus();
 
-        let counts = exported.lines().filter(|line| line.starts_with("zk_requests_total{operation=\"setData\""));
-        assert_eq!(counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>(), 3);
+        let outcome_lines = exported.lines().filter(|line| line.starts_with("zk_requests_total{operation=\"setData\""));
+        let total: u32 = outcome_lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum();
+        assert_eq!(total, 3);
         assert!(exported.contains(&format!("{{operation=\"setData\",outcome=\"ok\"}} {succeeded}\n")), "{exported}");
         Ok(())
     });
@@ -275,6 +276,7 @@ fn a_registry_lists_the_instances_that_are_registered() {
         };
 
         sleep_secs(RECOVERY_SECS).await;
+        // `picked` returns the ids of the instances that the provider selects for ten requests.
         assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
         registration.unregister().await?;
         sleep_secs(RECOVERY_SECS).await;
@@ -351,7 +353,7 @@ fn workers_empty_a_work_queue() {
 
 #[test]
 fn a_dashboard_lists_no_members_after_its_workers_have_ended() {
-    // Few runs suffice, because most requests are the same load report.
+    // Few runs suffice, because the workers mostly repeat one request, which reports their load.
     explore_with_budget(40, async |cluster: Cluster| -> TestResult {
         let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;
         let mut workers = JoinSet::new();

@@ -29,7 +29,7 @@ const MAX_CLOSE_TIME: Duration = Duration::from_secs(4);
 
 /// The longest that a function may take. Each example has a `TIMEOUT` of 30 s. This allows for
 /// three such timeouts in a row, plus [`MAX_CLOSE_TIME`].
-const MAX_FUNCTION_TIME: Duration = Duration::from_secs(94);
+const MAX_FUNCTION_TIME: Duration = Duration::from_secs(3 * 30 + MAX_CLOSE_TIME.as_secs());
 
 /// Whether the servers refuse connections, or stop answering.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +76,8 @@ async fn assert_returns_despite_outage(
             cluster.delay_replies(REPLY_DELAY);
             let mut running = pin!(function(&client));
 
-            // Runs the function for `replies` round trips. The timeout does not cancel it.
+            // Runs the function for `replies` round trips. The timeout only borrows the future, so
+            // the function can continue below.
             if let Ok(outcome) = time::timeout(REPLY_DELAY * replies, &mut running).await {
                 outcome.unwrap();
                 assert!(replies > 0, "no outage was tested");
@@ -85,7 +86,7 @@ async fn assert_returns_despite_outage(
             outage.begin(&cluster);
 
             let outcome = time::timeout(MAX_FUNCTION_TIME, running).await;
-            assert!(outcome.is_ok(), "it hangs: {outage:?} after {replies} replies");
+            assert!(outcome.is_ok(), "the function hangs: {outage:?} after {replies} replies");
         }
     }
 }
@@ -104,7 +105,7 @@ async fn assert_survives_outage(service: impl AsyncFn(&Client) -> TestResult) {
             cluster.delay_replies(REPLY_DELAY);
 
             tokio::select! {
-                outcome = service(&client) => panic!("{outage:?} after {replies} replies: {outcome:?}"),
+                outcome = service(&client) => panic!("it ended early: {outage:?} after {replies} replies: {outcome:?}"),
                 () = async {
                     time::sleep(REPLY_DELAY * replies).await;
                     outage.begin(&cluster);
@@ -176,7 +177,7 @@ async fn graceful_shutdown_is_immediate_without_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dashboard_members_end() {
+async fn dashboard_members_return_in_time() {
     for outage in Outage::ALL {
         // Before the member has joined, and while it reports its load.
         for begin in [0, 1] {
@@ -198,12 +199,12 @@ async fn dashboard_members_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn export_tree_ends() {
+async fn export_tree_returns_in_time() {
     assert_returns_despite_outage(None, async |client| export_tree::export(client, "/app", Vec::new()).await).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn fenced_lock_holders_end() {
+async fn fenced_lock_holders_return_in_time() {
     assert_returns_despite_outage(Some(fenced_lock::TIMEOUT), async |client| {
         let guard = client.timeout(fenced_lock::TIMEOUT, Lock::new(client, "/lock")?.acquire()).await??;
         fenced_lock::withdraw(client, &guard, 30).await?;
@@ -214,7 +215,7 @@ async fn fenced_lock_holders_end() {
 
 #[cfg(feature = "json")]
 #[tokio::test(start_paused = true)]
-async fn metadata_store_calls_end() {
+async fn metadata_store_calls_return_in_time() {
     use super::metadata_store::{MetadataStore, TIMEOUT};
 
     assert_returns_despite_outage(Some(TIMEOUT), async |client| {
@@ -257,7 +258,7 @@ async fn metrics_show_the_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn quickstart_ends() {
+async fn quickstart_returns_in_time() {
     assert_returns_despite_outage(Some(quickstart::TIMEOUT), async |client| Ok(quickstart::visit(client).await?)).await;
 }
 
@@ -283,7 +284,7 @@ async fn registry_calls_end_and_a_provider_keeps_its_instances() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sequential_ids_calls_end() {
+async fn sequential_ids_calls_return_in_time() {
     assert_returns_despite_outage(Some(sequential_ids::TIMEOUT), async |client| {
         sequential_ids::next_id(client).await.map(drop).map_err(|error| error as _)
     })
@@ -291,7 +292,7 @@ async fn sequential_ids_calls_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subtree_calls_end() {
+async fn subtree_calls_return_in_time() {
     assert_returns_despite_outage(Some(subtree::TIMEOUT), async |client| {
         subtree::prepare(client, "orders").await?;
         subtree::remove(client, "orders").await?;
@@ -345,6 +346,7 @@ async fn work_queue_outlasts_an_outage_and_stops() {
     .await;
 }
 
+/// The example `orders` is the finished service of the tutorial.
 #[cfg(all(feature = "discovery", feature = "json"))]
 #[tokio::test(start_paused = true)]
 async fn orders_outlasts_an_outage_and_stops() {
