@@ -10,10 +10,10 @@
 //! writes, sleeps and reads like a single-threaded program.
 //!
 //! 1. `wait` polls a future, which queues a request and wakes the driver.
-//! 2. The driver's waker is the [`ClientThread`]. It stores itself in the thread-local
-//!    `CLIENT_TO_DRIVE`. If the loop has an owner, it also notifies that thread. Otherwise it wakes
-//!    no thread, and relies on the next step to send the request.
-//! 3. `wait` takes the client from there, and calls [`ClientThread::drive_until`].
+//! 2. The driver's waker, which is the [`ClientThread`] itself, records the client in the
+//!    thread-local `CLIENT_TO_DRIVE`. It notifies the loop's owner only if there is one.
+//! 3. `wait` takes the client from the thread-local, and calls [`ClientThread::drive_until`]. If
+//!    the loop had no owner, this is what sends the request.
 //!
 //! When the caller has its reply, it probably sends another request soon. So the background thread
 //! takes over again only after [`TAKEOVER_DELAY`], or at once when other replies are outstanding.
@@ -50,8 +50,8 @@ const SOCKET_TOKENS: std::ops::Range<usize> = 1..2;
 /// How long the background thread waits before it takes over from a caller.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
 
-/// After this many calls of [`MioDriver::turn`] in a row, the loop's owner polls for events and may
-/// release the loop, although the driver has more to do. The next owner continues that work.
+/// Limits the consecutive calls of [`MioDriver::turn`], each of which runs the driver once. At the
+/// limit, the owner polls for events, or releases the loop and leaves the rest to the next owner.
 const TURNS_PER_POLL: u32 = 8;
 
 /// After sleeping this many times in a row without an interruption, a caller sleeps in a
@@ -93,8 +93,8 @@ pub(crate) struct ClientThread {
     is_background_parked: AtomicBool,
     /// How many callers wait for the loop. Its owner releases it for them.
     waiting_callers: AtomicUsize,
-    /// How often callers have slept in the poll since another thread last woke the owner, or a
-    /// blocking read timed out.
+    /// Counts callers' sleeps in the poll, for [`SLEEPS_BEFORE_BLOCKING_READ`]. Reset when another
+    /// thread wakes the poll, and when a blocking read returns nothing.
     undisturbed_sleeps: AtomicU32,
     outstanding_replies: Box<dyn Fn() -> usize + Send + Sync>,
     poll_waker: mio::Waker,
@@ -189,9 +189,8 @@ impl ClientThread {
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // An owner will send the caller's request, so the caller may return. Without an owner, no
-        // other thread may know of the request. The caller must then run the driver, even if it is
-        // already done.
+        // Returning early is safe only if the loop has an owner, which will send the queued
+        // request. Otherwise the caller must run the driver to send it, even if `is_done` is true.
         if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
@@ -205,7 +204,8 @@ impl ClientThread {
         // If work remains, the background thread takes over at once. Otherwise it only has to
         // resume its periodic check, and takes over after `TAKEOVER_DELAY`.
         let was_parked = self.is_background_parked.swap(false, SeqCst);
-        if !is_done() || (self.outstanding_replies)() > 0 {
+        let has_remaining_work = !is_done() || (self.outstanding_replies)() > 0;
+        if has_remaining_work {
             self.hand_over_to_background();
         } else if was_parked {
             self.unpark_background();
@@ -227,10 +227,11 @@ impl ClientThread {
     /// This does not block on the mutex. A busy caller would then pay a system call for each
     /// unlock, only to lock again before the background thread has woken up.
     fn try_lock_in_background(&self) -> Option<MutexGuard<'_, Option<EventLoop>>> {
-        // This races with `drive_until`, where a caller unlocks the loop and then swaps this flag.
-        // If our swap comes first, the caller sees `true` and unparks this thread. If it comes
-        // second, it reads the caller's write, so `try_lock` sees the unlock. A plain store would
-        // not guarantee that.
+        // Set the flag before `try_lock`, to avoid a lost wakeup. A caller in `drive_until` unlocks
+        // the loop and then swaps the flag, so there are two orders:
+        // * This swap is first. The caller reads `true`, and unparks this thread.
+        // * The caller's swap is first. This swap synchronizes with it, which a plain store would
+        //   not, so `try_lock` sees the unlock.
         self.is_background_parked.swap(true, SeqCst);
         let event_loop = match self.event_loop.try_lock() {
             Ok(event_loop) => event_loop,
@@ -263,8 +264,8 @@ impl ClientThread {
         }
     }
 
-    /// Runs the driver, and sleeps until there is more to do. Returns when `is_done` returns true
-    /// or the client has ended.
+    /// Runs the driver, and sleeps until there is more to do. Returns when `is_done` returns true,
+    /// another caller wants the loop, or the client has ended.
     fn run_loop_until(&self, event_loop: &mut Option<EventLoop>, owner: Owner, is_done: impl Fn() -> bool) {
         while let Some(running) = event_loop {
             let progress = self.run_driver(&mut running.driver);
@@ -390,10 +391,11 @@ impl Wake for ClientThread {
             self.notify();
         }
         if is_inside_wait {
-            // A thread can drive only one client, so one that it woke earlier is notified instead.
-            let other = CLIENT_TO_DRIVE.try_with(|woken| woken.replace(Some(self))).unwrap_or(None);
-            if let Some(other) = other {
-                other.notify();
+            // The thread-local holds only one client. If this displaces an earlier one, `notify`
+            // makes another thread drive that client.
+            let displaced = CLIENT_TO_DRIVE.try_with(|slot| slot.replace(Some(self))).unwrap_or(None);
+            if let Some(displaced) = displaced {
+                displaced.notify();
             }
         }
     }

@@ -52,7 +52,8 @@ use crate::threads::{in_thread, resolve};
 ///     let mut session: Session<u32> = Session::new(Config::from(connect), Blocking.seed());
 ///     let timeout = Some(Duration::from_secs(10));
 ///     let options = SubmitOptions { resend: true, timeout, ..SubmitOptions::default() };
-///     session.submit(&GetChildren::new("/"), 7, options)?;
+///     let tag = 7; // identifies the reply
+///     session.submit(&GetChildren::new("/"), tag, options)?;
 ///
 ///     let mut pump = Pump::default();
 ///     let mut dialer = Dialer::new();
@@ -88,9 +89,9 @@ impl Dialer {
         Self { inner: PumpDialer::new(Threads), has_own_tls: false }
     }
 
-    /// Lets [`turn_with`](Self::turn_with) dial `tls://` servers for any machine, because its
-    /// `prepare` wraps their streams in TLS. This only removes the check, and encrypts nothing.
-    /// [`turn`](Self::turn) still refuses them.
+    /// Declares that the `prepare` function that you pass to [`turn_with`](Self::turn_with) wraps
+    /// streams in TLS. `turn_with` then dials `tls://` servers even if the machine has no TLS
+    /// layer. The dialer itself encrypts nothing, and [`turn`](Self::turn) ignores this setting.
     #[must_use]
     pub fn own_tls(mut self) -> Self {
         self.has_own_tls = true;
@@ -100,7 +101,7 @@ impl Dialer {
     /// As [`Pump::turn`], but opens the streams too, so it never returns [`Next::Dial`]. The
     /// timeout of [`Next::Wait`] includes the dialer's deadlines.
     pub fn turn(&mut self, pump: &mut Pump<TcpStream>, machine: &mut impl Machine, now: Instant) -> Next {
-        // These streams stay unencrypted, so `own_tls` must not apply.
+        // There is no `prepare` function that could add TLS, so ignore `own_tls` for this call.
         self.inner.has_own_tls = false;
         self.inner.turn(pump, machine, now, |_, _, stream| Ok(stream))
     }

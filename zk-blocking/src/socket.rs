@@ -26,7 +26,8 @@ const AHEAD_BYTES: usize = 4096;
 #[cfg(target_os = "linux")]
 const AHEAD_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// The longest time that [`Socket::read_ahead`] really blocks, if a kernel tick is 10 ms.
+/// The longest time that [`Socket::read_ahead`] blocks once the kernel has rounded its timeout: two
+/// ticks, assuming 10 ms for each.
 pub(crate) const LONGEST_READ_AHEAD: Duration = Duration::from_millis(20);
 
 /// A socket, and what was read from it before the driver asked. The reactor and the connection
@@ -39,9 +40,9 @@ pub(crate) struct Socket {
 
 #[derive(Debug, Default)]
 struct ReadAheadBuffer {
-    /// Whether the socket has connected. An earlier read would consume the error of a failed
-    /// connect.
-    is_open: bool,
+    /// Whether the socket has connected. Until then, `read_ahead` must not read, because that would
+    /// consume the error of a failed connect.
+    is_connected: bool,
     bytes: Vec<u8>,
     /// The error of a read-ahead. It is kept for the driver, because the system reports it only
     /// once.
@@ -77,7 +78,7 @@ impl Socket {
             // Switches the socket to blocking mode.
             rustix::io::ioctl_fionbio(&self.stream, false)?;
         }
-        self.ahead().is_open = true;
+        self.ahead().is_connected = true;
         self.stream.set_nodelay(true)
     }
 
@@ -86,7 +87,7 @@ impl Socket {
     pub(crate) fn read_ahead(&self) -> ReadAhead {
         let ahead = &mut *self.ahead();
         let has_untaken_result = !ahead.bytes.is_empty() || ahead.error.is_some();
-        if !ahead.is_open || has_untaken_result {
+        if !ahead.is_connected || has_untaken_result {
             return ReadAhead::Nothing;
         }
         ahead.bytes.reserve_exact(AHEAD_BYTES);
@@ -116,8 +117,9 @@ impl Socket {
     /// Appends available bytes to `input`, with room for at least `room` of them.
     pub(crate) fn read(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         let length = input.len();
-        // A large frame is read without zeroing its memory, which safe code can only do through a
-        // vector. The conversions copy nothing, unless other slices of the memory exist.
+        // Avoid zeroing a large buffer. Safe code can read into the spare capacity of a `Vec`, but
+        // not of a `BytesMut`, so convert `input` and back. That copies nothing, unless other
+        // slices share the allocation.
         #[cfg(unix)]
         if room > SMALL_READ_BYTES {
             let mut memory = Vec::from(std::mem::take(input));

@@ -64,9 +64,10 @@ pub trait Wait: IntoFuture + Sized {
     /// then withdrawn. One that was sent may be applied or not, as with
     /// [`timeout`](crate::Call::timeout).
     ///
-    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. The reason is that a
-    /// thread which has been the client's only user waits for replies in a short socket read that
-    /// cannot be interrupted. A second thread that calls the client must wait until that read ends.
+    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. That can happen when
+    /// another thread has so far been the client's only user. Such a thread waits for its replies
+    /// in a short socket read that cannot be interrupted, and this call must wait until that read
+    /// ends.
     ///
     /// # Errors
     ///
@@ -170,9 +171,8 @@ impl Parker {
         self.driven_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drives a client while exactly one reply is outstanding, until this thread is woken or the
-    /// time is up. With more replies or none, another thread does the IO: it must continue after
-    /// this thread has returned.
+    /// Does the client's IO on this thread, until the thread is woken or `deadline` passes. Returns
+    /// earlier unless exactly one reply is outstanding, and leaves the IO to another thread.
     fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
         *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
@@ -209,8 +209,8 @@ impl Wake for Parker {
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
     let is_driving = ThreadRole::current() == ThreadRole::InDriver;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
-    // An outer `wait` on this thread may have queued requests that `future` depends on. Have
-    // another thread send them.
+    // Calls of `wait` can nest. The future of an outer call may have queued requests that `future`
+    // depends on, so make another thread send them.
     if let Some(client_thread) = take_client_to_drive() {
         client_thread.notify();
     }
@@ -240,7 +240,8 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             }
             return Ok(output);
         }
-        // After a timeout, this returns promptly and hands any remaining work to another thread.
+        // Queued work needs a thread even if the deadline has passed. `drive_client` then returns
+        // promptly, and hands any remaining work to another thread.
         if let Some(client_thread) = client_to_drive {
             parker.drive_client(client_thread, deadline);
         }

@@ -66,8 +66,9 @@ impl Mechanism for Exchange {
         let Ok(state) = self.state.try_lock() else { return false };
         let Some(refused) = &state.credentials else { return false };
         state.login.discard(refused);
-        // A retry helps only if it fetches a newer ticket. `discard` leaves the user's own cache as
-        // it is, so that would supply the refused ticket again.
+        // Retry only if the next login can present a newer ticket. It cannot in two cases:
+        // * The ticket is in the user's own cache. `discard` replaces only an in-memory cache.
+        // * The ticket was fetched for this very login.
         let was_cache_discarded = refused.memory_cache.is_some();
         let was_ticket_just_fetched = refused.is_cache_new;
         was_cache_discarded && !was_ticket_just_fetched
@@ -109,7 +110,8 @@ impl ExchangeState {
         };
         match outcome {
             Ok((step, stage)) => {
-                // From now on, `should_retry` knows that the setup is right.
+                // Record that the Kerberos settings yield a ticket. `should_retry` then treats most
+                // later failures to get one as temporary.
                 self.login.tickets.has_worked.store(true, Ordering::Relaxed);
                 self.stage = stage;
                 step
@@ -189,7 +191,7 @@ fn answer_offer(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), F
     let choice = choose_layer(&offer).map_err(Failure::Other)?;
     let encrypt = false;
     let wrapped = context.wrap(encrypt, &choice).map_err(|error| Failure::Library("the choice of a layer", error))?;
-    // The server ends with a null token.
+    // This is the client's last token. The server confirms it with a null token.
     Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Done))
 }
 
@@ -242,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offer_without_a_layer_is_accepted() {
+    fn an_offer_is_accepted_only_if_the_security_layer_is_optional() {
         // An offer has four bytes: a bit mask of layers, and the maximum message size. It is
         // accepted if the mask includes `NO_LAYER`.
         let table: [(&[u8], bool); 7] = [

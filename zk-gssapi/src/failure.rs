@@ -16,7 +16,7 @@ const KDC_REFUSAL: [i32; 4] = [-1_765_328_378, -1_765_328_366, -1_765_328_360, -
 const TICKET_EXPIRED: i32 = -1_765_328_352;
 
 pub(crate) enum Failure {
-    /// An error of the library, and the failed operation.
+    /// A description of what failed, and the error of the system's GSSAPI library.
     Library(&'static str, Error),
     /// A failure that this crate detects, and its message.
     Other(&'static str),
@@ -35,8 +35,8 @@ impl Failure {
 
     /// Returns whether the ticket has expired during the exchange.
     pub(crate) fn is_context_expiry(&self) -> bool {
-        // GSSAPI's routine errors are numbers, not single bits, so `contains` would match others
-        // too.
+        // Although `MajorFlags` is a bit set, GSSAPI encodes this kind of error as a number. So
+        // compare for equality: `contains` would also match other errors.
         matches!(self, Self::Library(_, error) if error.major.bits() == MajorFlags::GSS_S_CONTEXT_EXPIRED.bits())
     }
 

@@ -138,7 +138,8 @@ impl LoginState {
                 }
                 // A new handle would need the same unreachable KDCs.
                 Err(failure) if failure.is_kdc_outage() => return Err(failure),
-                // For example, the cache was emptied, or now belongs to another principal.
+                // The handle is unusable, for example because its cache was emptied or now belongs
+                // to another principal. Acquire a new one below.
                 Err(_) => *lock(&self.last_credentials) = None,
             }
         }
@@ -153,8 +154,8 @@ impl LoginState {
         }
     }
 
-    /// Returns unexpired credentials of an earlier login. Their ticket may be old by now, so
-    /// `is_cache_new` is false: if the server refuses it, the login retries with a new ticket.
+    /// Returns unexpired credentials of an earlier login. Clears `is_cache_new`, which marks a
+    /// ticket as just fetched, so that the login can retry if the server refuses this older ticket.
     fn valid_credentials(&self) -> Option<Credentials> {
         let kept = lock(&self.last_credentials);
         let valid = kept.as_ref().filter(|kept| !kept.remaining().is_zero())?;
@@ -176,7 +177,8 @@ impl LoginState {
         Ok(step)
     }
 
-    /// Starts a refresh each time the remaining lifetime has halved.
+    /// Starts a background refresh if less than half of the tickets' lifetime remains. If that
+    /// fails, the next attempt is due when the remaining lifetime has halved again.
     fn refresh_if_due(self: &Arc<Self>) {
         let mut kept = lock(&self.last_credentials);
         let Some(kept) = kept.as_mut() else { return };
@@ -185,8 +187,9 @@ impl LoginState {
         }
         kept.refresh_threshold = kept.remaining() / 2;
         let login = self.clone();
-        // Not on `helper`, where later logins would queue behind the refresh. After a failure, the
-        // old tickets stay. The first login after their expiry reports the cause.
+        // `acquire_and_begin` stores the new handle, so its result is not needed. If it fails, the
+        // old tickets stay, and the first login after their expiry reports the cause. It gets its
+        // own thread, because later logins would queue behind it on `helper`.
         _ = thread::Builder::new().name("zk-gssapi".to_owned()).spawn(move || drop(login.acquire_and_begin()));
     }
 }
@@ -194,6 +197,8 @@ impl LoginState {
 fn first_step(target: Name, credentials: Credentials) -> Result<FirstStep, Failure> {
     let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG | CtxFlags::GSS_C_SEQUENCE_FLAG;
     let mut context = ClientCtx::new(Some(credentials.handle.clone()), target, flags, Some(GSS_MECH_KRB5));
-    let token = context.step(None, None).map_err(Failure::from_context_error)?;
+    let server_token = None;
+    let channel_bindings = None;
+    let token = context.step(server_token, channel_bindings).map_err(Failure::from_context_error)?;
     Ok(FirstStep { context, token, credentials })
 }

@@ -19,8 +19,8 @@ use crate::ffi::CredentialStore;
 pub(crate) struct StoreName(OsString);
 
 impl StoreName {
-    /// Prefixes a plain path with `FILE:`. Otherwise the library would take a colon in the path for
-    /// the end of a type. A name that starts with letters and a colon already has a type.
+    /// Prefixes a plain path with `FILE:`. Otherwise the library would read `dir/a:b` as the name
+    /// `b` of the type `dir/a`. A name that starts with letters and a colon already has a type.
     pub(crate) fn new(name: &OsStr) -> Self {
         let has_type = name.as_bytes().iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b':');
         let mut full = OsString::from(if has_type { "" } else { "FILE:" });
@@ -32,6 +32,7 @@ impl StoreName {
         self.0.as_bytes().strip_prefix(b"FILE:").map(|path| Path::new(OsStr::from_bytes(path)))
     }
 
+    /// Returns whether the names are equal, or resolve to the same file.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let file = |name: &Self| fs::canonicalize(name.path()?).ok();
         self.0 == other.0 || file(self).is_some_and(|path| Some(path) == file(other))

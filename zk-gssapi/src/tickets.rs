@@ -50,8 +50,8 @@ pub(crate) struct Tickets {
     pub(crate) has_worked: Arc<AtomicBool>,
 }
 
-/// The in-memory cache that new handles use. It belongs to one keytab and one principal. Clones
-/// share it, and all see when it is replaced.
+/// The in-memory cache that newly acquired [`Credentials`] use. It belongs to one keytab and one
+/// principal. Clones share it, and all see when it is replaced.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CurrentMemoryCache(Arc<Mutex<Arc<MemoryCache>>>);
 
@@ -60,7 +60,7 @@ impl CurrentMemoryCache {
         lock(&self.0).clone()
     }
 
-    /// Gives new handles an empty cache instead of this one. Existing handles keep their tickets.
+    /// Replaces `cache` with an empty one. Existing `Credentials` keep the old cache.
     pub(crate) fn discard(&self, cache: &Arc<MemoryCache>) {
         let mut current = lock(&self.0);
         // Another thread may have replaced `cache` already. Its replacement must stay.
@@ -171,7 +171,8 @@ impl Tickets {
         self.has_worked.load(Ordering::Relaxed)
     }
 
-    /// Returns the outage or refusal that `failure` hides, if it is an expiry.
+    /// If `failure` reports expired tickets, returns the KDC outage or refusal that prevented their
+    /// renewal, if any.
     ///
     /// If the library fails to replace expired tickets from a keytab, it only reports the expiry.
     /// With an empty cache, it reports the real cause, so this retries with one.

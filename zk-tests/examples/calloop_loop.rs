@@ -8,6 +8,8 @@
 //!
 //! The `Driver` is the client's state machine, and does no I/O. A `Pump` moves bytes between it and
 //! the sockets, which a `Dialer` opens. A *link* is one connection to a server.
+//!
+//! "The program's part" below uses the client. "The loop's part" drives it, and is the one to copy.
 
 use std::{
     env,
@@ -82,8 +84,8 @@ impl Wake for LoopWaker {
 /// Creates a node, watches another thread change it, and closes the session.
 async fn work(client: Client) -> Outcome {
     let outcome = client.timeout(TIMEOUT, create_and_watch(&client)).await;
-    // `close` acts without being awaited. The loop ends with the session, so this future must
-    // return its outcome before that.
+    // Start closing, but do not await it: `run` stops polling this future when the session ends, so
+    // it would not receive the outcome.
     drop(client.close());
     outcome?
 }

@@ -334,6 +334,7 @@ impl RawClient {
 
 fn put_frame(output: &mut BytesMut, write: impl FnOnce(&mut Encoder<'_>)) {
     let start = output.len();
+    // A placeholder for the four-byte length prefix.
     output.extend_from_slice(&[0; 4]);
     write(&mut Encoder::new(output));
     let len = u32::try_from(output.len() - start - 4).expect("the frames here are small");

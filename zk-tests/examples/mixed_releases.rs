@@ -3,8 +3,8 @@
 //!
 //! `worker SERVER RECIPE NAME FOLDER` prints `ready`, waits for a line, and then uses the recipe
 //! (`lock`, `queue` or `work`) in several sessions. It prints a line for each lock that it held and
-//! each item that it got. NAME is the prefix of its queue items. All workers share FOLDER, whose
-//! files detect two holders at once.
+//! each item that it got. NAME is the prefix of its queue items. All workers share FOLDER. A holder
+//! creates a file there, which fails if another holder's file still exists.
 
 use std::{env, fs, io, path::Path, thread, time::Duration};
 

@@ -19,9 +19,10 @@ use zk_testing::{
     ensemble::{Proxy, read_frame},
 };
 
-/// Clients connect through `FRONT`, and then `counting_proxy`. It is `FRONT` that refuses them,
-/// because `Proxy::start` reserves its port, so that a client never finds another server there.
-/// `Proxy::start_with` takes an ephemeral port, which another process could get next.
+/// The proxy that clients connect to: client -> `FRONT` -> `counting_proxy` -> server.
+///
+/// It exists only to refuse connections, during which its port stays reserved. If `counting_proxy`
+/// closed its ephemeral port, another process could start listening there.
 static FRONT: OnceLock<Proxy> = OnceLock::new();
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -37,6 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         while try_decrement(&frames_left) {
             client.write_all(&read_frame(server)?)?;
         }
+        // The outage begins.
         if is_silent {
             thread::sleep(Duration::MAX);
         }

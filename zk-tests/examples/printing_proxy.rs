@@ -1,6 +1,8 @@
 //! A proxy that decodes and prints the traffic between clients and a server.
 //! `docs/embedding/bare-protocol.md` explains it.
 //!
+//! "The program's part" below accepts clients. "The loop's part" relays and decodes a connection.
+//!
 //! ```text
 //! # With a demo client and an in-memory server:
 //! cargo run -q -p zk-tests --example printing_proxy

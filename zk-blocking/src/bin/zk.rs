@@ -1,4 +1,4 @@
-//! `zk`: the commands of `zk-commands` on this adapter.
+//! The `zk` command-line tool: runs `zk-commands` with the blocking client.
 
 use std::process::ExitCode;
 

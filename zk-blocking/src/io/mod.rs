@@ -145,8 +145,8 @@ pub(crate) struct Connection {
     socket: Arc<Socket>,
     /// [`State::generation`] when the socket was last found empty.
     drained_generation: u64,
-    /// Whether the last read filled a large input buffer. The session sizes such a buffer for one
-    /// frame, so that read has probably completed a large frame.
+    /// Whether the last read filled a large input buffer. If so, it has probably completed a large
+    /// frame, because the session sizes such a buffer for one frame.
     has_filled_large_buffer: bool,
 }
 
@@ -166,8 +166,8 @@ impl Connection {
 
         let is_drained = match polled {
             Poll::Ready(Ok(count)) => {
-                // Has mio reported a close since the socket was last empty? Then no further event
-                // will come, so reading must continue to the stream's end.
+                // mio reports a close only once. If it has done so since the socket was last empty,
+                // keep reading after a short read, or the end of the stream would be missed.
                 let may_be_closed = close_generation > self.drained_generation;
                 SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
             }
@@ -182,9 +182,11 @@ impl Connection {
 
     /// Returns how many bytes to read.
     ///
-    /// `Socket::read` zeroes the room that it reads into, so a read is normally capped at
-    /// `SMALL_READ_BYTES`. On Unix, a larger read needs no zeroing, but it copies `input` if
-    /// earlier frames still share that memory. This pays off only for large frames.
+    /// `Socket::read` chooses its method by that size:
+    ///
+    /// * Up to `SMALL_READ_BYTES`, it zeroes the memory first. This is the normal case.
+    /// * Above that, on Unix, it skips the zeroing, but has to copy `input` if earlier frames still
+    ///   share the allocation. That is cheaper only for large frames.
     fn read_size(&self, input: &BytesMut) -> usize {
         let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
         // After consuming a large frame, the session makes room for another one of that size.
@@ -273,8 +275,8 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     const HAS_NEIGHBOURS: bool = Self::SHARES_EXECUTOR;
     const CONNECTS_BY_NAME: bool = BY_NAME;
 
-    /// Also begins the reactor's turn. `Io` has no call for that, but the driver reads the clock at
-    /// the start of each turn.
+    /// Returns the time, and tells the reactor that a turn begins. `Io` has no hook for the start
+    /// of a turn, so this relies on the driver calling `now` at that point.
     fn now(&self) -> Instant {
         let now = self.reactor.now();
         self.reactor.begin_turn(now);

@@ -49,12 +49,12 @@ impl Harness {
     fn wait_for_events(&mut self) {
         let mut events = Events::with_capacity(8);
         self.poll.poll(&mut events, Some(Duration::from_secs(10))).unwrap();
-        assert!(!events.is_empty(), "there are events");
+        assert!(!events.is_empty(), "no event within 10 s");
         events.iter().for_each(|event| assert!(self.io.reactor.handle(event)));
     }
 
-    /// Reads in a turn that begins at `time_ms`. Returns `None` if the read is pending, and no
-    /// bytes at the end of the stream.
+    /// Reads in a turn that begins at `time_ms`. Returns `None` if the read is pending, and an
+    /// empty vector at the end of the stream.
     fn read_at(&self, connection: &mut Connection, time_ms: u64) -> Option<Vec<u8>> {
         self.io.reactor.begin_turn(Instant::ORIGIN + Duration::from_millis(time_ms));
         let mut input = BytesMut::with_capacity(1024);
@@ -73,17 +73,17 @@ fn wait_for_bytes(connection: &Connection) {
 }
 
 #[test]
-fn an_empty_socket_is_read_again_after_an_event_or_some_time() {
+fn an_empty_socket_is_read_again_without_an_event_only_after_a_long_pause() {
     let mut harness = Harness::new();
     let (mut connection, mut peer) = harness.connect();
-    // The socket is empty at 100 ms. The test never fetches mio's events, so only a pause can cause
-    // another read: 5 ms are too short for that, and 5 s are ample.
+    // The socket is empty at 100 ms. The test fetches no more mio events, so only a pause of at
+    // least 10 ms between turns can cause another read.
     assert_eq!(harness.read_at(&mut connection, 100), None);
     peer.write_all(b"bytes").unwrap();
     wait_for_bytes(&connection);
 
-    assert_eq!(harness.read_at(&mut connection, 105), None, "there was no event yet");
-    assert_eq!(harness.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "as after a process was stopped");
+    assert_eq!(harness.read_at(&mut connection, 105), None, "a short pause should not cause a read");
+    assert_eq!(harness.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "a long pause should cause a read");
 }
 
 /// On Unix, `MioIo` takes a read that does not fill its buffer to mean that the socket is empty.

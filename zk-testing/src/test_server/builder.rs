@@ -167,7 +167,8 @@ impl Builder {
 
     /// Serves only TLS, and asks its clients for a certificate without requiring one, as with
     /// `ssl.clientAuth=want`. A certificate has the same effect as with
-    /// [`mutual_tls`](Self::mutual_tls). The server refuses one of another authority.
+    /// [`mutual_tls`](Self::mutual_tls). The server refuses a certificate from an authority that is
+    /// not in `clients`.
     #[cfg(feature = "tls")]
     pub fn tls_with_certificates(self, identity: &crate::Identity, clients: &str) -> Self {
         self.verified_tls(identity, ClientAuth { pem: clients.to_owned(), is_required: false })
@@ -195,7 +196,7 @@ impl Builder {
     /// When the address is taken, when the operating system cannot open a port or start a thread,
     /// or when the [snapshot](Self::snapshot) cannot be read or is damaged.
     pub fn start(mut self) -> io::Result<TestServer> {
-        // Read together, so that the server's wall clock agrees with the system's.
+        // Read both clocks together, so that the server's wall clock agrees with the system's.
         let started = Instant::now();
         self.options.wall_clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let server = self.server()?;

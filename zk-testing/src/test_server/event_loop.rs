@@ -44,7 +44,7 @@ pub(super) struct EventLoop {
     sockets: Vec<Option<Socket>>,
     /// When output held back by `delay` is due, with the index of its connection.
     delayed: BTreeSet<(Instant, usize)>,
-    /// Connections that had more to read or write than one iteration allows.
+    /// The indices of connections that had more to read or write than one iteration allows.
     unfinished: Vec<usize>,
     /// Whether connections may be waiting to be accepted.
     is_listener_ready: bool,
@@ -112,7 +112,7 @@ impl EventLoop {
         }
         let now = self.now();
         let delayed = self.delayed.first().map(|(due, _)| *due);
-        // The listener stays ready if `accept` has failed.
+        // After a failed `accept`, `is_listener_ready` is still set. Retry after a delay.
         let accept = self.is_listener_ready.then(|| now + ACCEPT_RETRY_DELAY);
         let due = [self.server.poll_timeout(), delayed, accept].into_iter().flatten().min();
         due.map(|due| due.saturating_since(now))

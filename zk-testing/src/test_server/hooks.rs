@@ -91,8 +91,8 @@ macro_rules! hooks {
                     self.with_state(|state| state.server.begin_epoch());
                 }
 
-                /// Simulates losing the quorum, so that the server serves only read-only clients,
-                /// or regaining it with `None`. Cuts all connections.
+                /// With `Some`, simulates losing the quorum: the server serves only read-only
+                /// clients. With `None`, it regains the quorum. Cuts all connections.
                 pub fn set_read_only(&self, read_only: Option<ReadOnly>) {
                     self.with_state(|state| state.server.set_read_only(read_only, state.now()));
                 }
@@ -108,7 +108,7 @@ macro_rules! hooks {
 
                 /// Applies the next request of this operation, from any client, and closes its
                 /// connection instead of answering, as a broken network does. Earlier replies still
-                /// arrive. Several calls add up.
+                /// arrive. Each call affects one more request.
                 ///
                 /// In all methods that take an `OpCode`, any create operation matches every other
                 /// one, because clients choose between `create` and `create2` themselves.
@@ -117,20 +117,21 @@ macro_rules! hooks {
                 }
 
                 /// Expires the session that sends the next request of this operation. The request
-                /// is not applied. Several calls add up.
+                /// is not applied. Each call affects one more request.
                 pub fn expire_before(&self, op: OpCode) {
                     self.with_state(|state| state.server.expire_before(op));
                 }
 
                 /// Applies and answers the next request of this operation, from any client, and
                 /// then expires its session. So the reply is outdated when it arrives: an ephemeral
-                /// node that it reports is gone, and so is a lock. Several calls add up.
+                /// node that it reports is gone, and so is a lock. Each call affects one more
+                /// request.
                 pub fn expire_after(&self, op: OpCode) {
                     self.with_state(|state| state.server.expire_after(op));
                 }
 
                 /// Drops the reply to the next request of this operation, from any client. The
-                /// request is applied. Several calls add up.
+                /// request is applied. Each call affects one more request.
                 ///
                 /// The connection stays open, so a client notices the missing reply only when the
                 /// reply to a later request arrives. Networks do not lose single replies;
@@ -140,8 +141,8 @@ macro_rules! hooks {
                 }
 
                 /// Refuses the next request of this operation, from any client, with `ThrottledOp`.
-                /// It is not applied, as on a real server that throttles its load. Several calls
-                /// add up; `ping` and `closeSession` are never refused.
+                /// It is not applied, as on a real server that throttles its load. Each call
+                /// affects one more request; `ping` and `closeSession` are never refused.
                 pub fn throttle_request(&self, op: OpCode) {
                     self.with_state(|state| state.server.throttle_request(op));
                 }

@@ -25,12 +25,12 @@
 //!
 //! # Capacity
 //!
-//! Measured by `cargo run --release -p zk-tests --example measure`, on two virtual processors of
-//! which the client had one, over the loopback interface:
+//! Measured by `cargo run --release -p zk-tests --example measure`, over the loopback interface,
+//! with one virtual processor for the server and one for the client:
 //!
 //! | | time | memory of the process |
 //! |---|---|---|
-//! | 10,000 idle sessions, each with a connection | 0.4 s | 7 MiB, 810 bytes each, not counting the kernel's |
+//! | 10,000 idle sessions, each with a connection | 0.4 s | 7 MiB, 810 bytes each, not counting kernel memory |
 //! | 1,000,000 nodes of 10 bytes, 1,000 to a parent | 2.6 s | 300 MiB, 310 bytes each |
 //! | 5,000,000 pipelined `getData` of those nodes, with those sessions | 2.6 s | |
 //!
@@ -135,8 +135,8 @@ impl TestServer {
         let outcome = action(&mut event_loop);
         event_loop.flush();
         drop(event_loop);
-        // If this fails, the thread sends the output at its next event. There is no other way to
-        // wake it.
+        // Wake the serving thread, because `action` may have left it work or a new deadline. If
+        // waking fails, the thread catches up at its next event.
         _ = self.shared.waker.wake();
         outcome
     }

@@ -29,7 +29,7 @@ pub(super) struct ClientAuth {
 pub(super) struct TlsAcceptor(Arc<ServerConfig>);
 
 impl TlsAcceptor {
-    /// Uses an identity for the server. If there are authorities for clients, asks clients for a
+    /// Creates an acceptor that presents `identity`. With `clients`, it also asks each client for a
     /// certificate.
     ///
     /// # Errors

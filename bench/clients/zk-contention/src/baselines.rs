@@ -99,9 +99,9 @@ fn ephemeral(path: &str) -> Op<'_> {
 
 /// Takes the items in order, always claiming the first free one.
 ///
-/// Each worker holds at most one item, so this one tries the next `worker.total` items at once,
-/// with a pipelined claim transaction for each. It must win only one of them. So every transaction
-/// also creates the worker's own `marker` node, which makes all after the first success fail.
+/// The other workers hold at most one item each, so the worker tries the next `worker.total` items.
+/// It pipelines one claim transaction per item, but must get only one item. So each transaction
+/// also creates the same `marker` node: once one has succeeded, the others fail with `NodeExists`.
 pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let client = &worker.client;
     let items = items(&worker).await?;
@@ -109,8 +109,8 @@ pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let mut rest = &items[..];
     while !rest.is_empty() {
         let candidates = &rest[..worker.total.min(rest.len())];
-        // A finished item has no claim node either, so `check` makes sure that the item still
-        // exists.
+        // Finishing an item deletes its entry and its claim. `check` requires the entry to exist,
+        // in any version (`None`), so that a finished item is not claimed again.
         let attempt = |item: &Item| {
             client.multi().check(&item.entry, None).op(ephemeral(&item.claim)).op(ephemeral(&marker)).send()
         };

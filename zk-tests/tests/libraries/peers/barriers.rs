@@ -69,8 +69,9 @@ fn all_enter_and_leave_together(layout: DoubleBarrierLayout, order: [Member; 3])
     }
 }
 
-/// Lets all three members enter or leave: the peers by `request`, and our client by polling `ours`.
-/// Asserts that the first two wait for the last one. Returns the output of `ours`.
+/// Makes all three members enter or leave in `order`, and asserts that the first two wait for the
+/// last one. Each peer is sent `request`, and must reply with `answer`. Our client runs `ours`,
+/// whose output is returned. `peers` is indexed by `Library`.
 fn pass_together<T: Debug>(
     mut ours: PolledFuture<T>,
     peers: &[Peer],
@@ -110,7 +111,7 @@ fn all_enter_and_leave_together_whichever_library_is_last() {
 }
 
 #[test]
-fn a_member_whose_session_ended_has_left() {
+fn a_member_whose_session_ends_no_longer_blocks_leaving() {
     run_in_parallel(&Library::ALL, |library, context, client| {
         // First the peer's session ends, while our client waits to leave.
         let proxied_client = context.proxied_client();
@@ -126,8 +127,8 @@ fn a_member_whose_session_ended_has_left() {
 
         // Then our client's session ends, because its proxy cuts it off, while a peer waits.
         let peer = context.peer(library);
-        // The peer enters first. If Curator entered last, it would mistake the event of its own
-        // `ready` node for the event that it waits for when it leaves.
+        // The peer must enter first, because the last member creates the `ready` node. If that were
+        // Curator, the watch event of that creation would later end its wait in `leave`.
         let entering = peer.start_request("double enter /double 2");
         entering.assert_waiting();
         let inside = block_on(double_barrier(&proxied_client.client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();

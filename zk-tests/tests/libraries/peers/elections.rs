@@ -1,7 +1,7 @@
 //! Elections: Curator's `LeaderLatch` and `LeaderSelector`, kazoo's `Election`.
 //!
-//! A peer is a Curator or kazoo client in another process, which takes requests as text. `lead`
-//! waits until it is elected, and `leads` asks whether it is.
+//! A peer is a Curator or kazoo client in another process, which takes requests as text. The
+//! request `stand ID` makes the peer a candidate, and `resign` withdraws it.
 
 use zk_blocking::{
     Client,
@@ -37,7 +37,7 @@ impl PeerElection {
         }
     }
 
-    /// Sends a peer a request about the election at `/election`.
+    /// Sends a peer a request about `/election`: `stand a` becomes `latch stand /election a`.
     #[track_caller]
     fn request(self, peer: &Peer, request: &str) -> String {
         let recipe = match self {
@@ -57,6 +57,11 @@ impl PeerElection {
     #[track_caller]
     fn wait_until_elected(self, peer: &Peer) {
         assert_eq!(self.request(peer, "lead"), "leads");
+    }
+
+    #[track_caller]
+    fn ask_if_leading(self, peer: &Peer) -> String {
+        self.request(peer, "leads")
     }
 
     fn our_latch(self, client: &Client, id: &str) -> LeaderLatch {
@@ -117,9 +122,11 @@ fn candidates_lead_in_turn() {
         election.request(&first, "resign");
         let term = block_on(candidacy.gained()).unwrap();
         election.wait_for_candidates(&client, &["ours", "last"]);
-        assert_eq!(election.request(&last, "leads"), "no");
+        assert_eq!(election.ask_if_leading(&last), "no");
         assert_eq!(election.leader(&last), "ours");
-        let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
+        let Observed::Leader(leader) = wait_for_leader("ours") else {
+            unreachable!("`wait_for_leader` returned without a leader")
+        };
         assert_eq!(leader.token, term.fencing_token());
         assert_eq!(leader.path.as_str(), term.path());
 
@@ -188,13 +195,13 @@ fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
         // Curator's latch has a one-shot watch on its predecessor, and lists the candidates again
         // only on a deletion. `proclaim` has used up that watch, so the latch misses the deletion.
         election.wait_for_candidates(&client, &["peer"]);
-        // These round trips give it time to react.
+        // The peer is the only candidate, but never leads. The 20 rounds give it time to react.
         for _ in 0..20 {
             assert_eq!(election.request(&peer, "participants"), "peer");
             assert_eq!(
-                election.request(&peer, "leads"),
+                election.ask_if_leading(&peer),
                 "no",
-                "Curator now elects it: change docs/interoperability.md"
+                "Curator's latch no longer stalls: update docs/interoperability.md"
             );
         }
     });

@@ -32,37 +32,38 @@ fn contenders(client: &Client) -> Vec<String> {
 #[test]
 fn waiters_of_all_libraries_get_the_lock_in_order() {
     let context = TestContext::new();
-    let one = context.client();
-    let two = context.client();
+    let client = context.client();
+    let other_client = context.client();
     let curator = context.curator();
     let kazoo = context.kazoo();
     assert_eq!(curator.request("lock acquire /lock"), "held");
-    let mut first = start_acquire(&one, LockLayout::Curator);
-    first.assert_waiting();
-    // The last two words are kazoo's `identifier`, and an extra pattern for Curator's nodes.
-    let second = kazoo.start_request("lock acquire /lock kazoo lock-");
-    second.assert_waiting();
-    let mut third = start_acquire(&two, LockLayout::GoZookeeper);
-    third.assert_waiting();
-    let queue = contenders(&one);
+    let mut first_waiter = start_acquire(&client, LockLayout::Curator);
+    first_waiter.assert_waiting();
+    // `kazoo` is the contender's identifier. `lock-` goes into kazoo's `extra_lock_patterns`, so
+    // that kazoo also waits for Curator's nodes.
+    let second_waiter = kazoo.start_request("lock acquire /lock kazoo lock-");
+    second_waiter.assert_waiting();
+    let mut third_waiter = start_acquire(&other_client, LockLayout::GoZookeeper);
+    third_waiter.assert_waiting();
+    let queue = contenders(&client);
     assert_eq!(queue.len(), 4, "{queue:?}");
 
     curator.request("lock release /lock");
-    let held = first.finish();
+    let held = first_waiter.finish();
     assert!(held.path().ends_with(&queue[1]), "{} in {queue:?}", held.path());
-    second.assert_waiting();
-    third.assert_waiting();
+    second_waiter.assert_waiting();
+    third_waiter.assert_waiting();
     held.release().wait().unwrap();
-    assert_eq!(second.answer(), "held");
-    third.assert_waiting();
+    assert_eq!(second_waiter.answer(), "held");
+    third_waiter.assert_waiting();
     kazoo.request("lock release /lock");
-    let held = third.finish();
+    let held = third_waiter.finish();
     assert!(held.path().ends_with(&queue[3]), "{} in {queue:?}", held.path());
-    assert_eq!(contenders(&one), queue[3..]);
+    assert_eq!(contenders(&client), queue[3..]);
 }
 
 #[test]
-fn all_libraries_list_the_same_contenders() {
+fn each_library_lists_the_contenders_whose_layout_it_recognizes() {
     let (context, client) = context_and_client();
     let curator = context.curator();
     let kazoo = context.kazoo();
@@ -74,14 +75,14 @@ fn all_libraries_list_the_same_contenders() {
     assert_eq!(queue.len(), 2);
     // `curator` is blocked in its acquire, so ask a new peer.
     assert_eq!(context.curator().request("lock contenders /lock"), queue.join(" "));
-    // By default, kazoo does not recognize these two nodes, which have Curator's layout. With the
-    // extra pattern `lock-`, it does, so its attempt fails.
-    assert_eq!(kazoo.request("lock contenders /lock"), "", "kazoo counts its own only");
+    // Both nodes have Curator's layout, so kazoo lists neither. Given the extra pattern `lock-`,
+    // kazoo recognizes them, and its `try` fails.
+    assert_eq!(kazoo.request("lock contenders /lock"), "", "kazoo should list only nodes in its own layout");
     assert_eq!(kazoo.request("lock try /lock kazoo lock-"), "no");
-    assert_eq!(contenders(&client), queue, "kazoo has cleaned up");
+    assert_eq!(contenders(&client), queue, "kazoo's failed try should leave no node");
 
     let own = block_on(lock(&client, LockLayout::Kazoo).data(b"me").try_acquire()).unwrap();
-    assert!(own.is_none(), "there are two already");
+    assert!(own.is_none(), "the try should fail behind a holder and a waiter");
     held.release().wait().unwrap();
     assert_eq!(waiting.answer(), "held");
     curator.request("lock release /lock");
@@ -112,10 +113,10 @@ fn our_client_and_curator_revoke_each_others_locks() {
     block_on(held.revoked());
 }
 
-// `election` is kazoo's `Election`, and `selector` Curator's `LeaderSelector`. `stand` makes the
-// peer a candidate.
+// kazoo's `Election` (`election`) and Curator's `LeaderSelector` (`selector`) are built on locks:
+// the leader is the holder. `stand` makes the peer a candidate.
 #[test]
-fn an_election_of_another_library_is_a_lock() {
+fn our_lock_waits_for_the_leader_of_another_librarys_election() {
     let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let held = block_on(lock(&client, LockLayout::Kazoo).acquire()).unwrap();
@@ -145,8 +146,9 @@ fn an_election_of_another_library_is_a_lock() {
     waiting.finish().release().wait().unwrap();
 }
 
-// Curator treats every child as a contender, and waits for those that sort before its own sequence
-// number, as `#config` does.
+// Curator treats every child as a contender. If a name lacks `lock-`, Curator compares the whole
+// name with its own sequence number, as text. `#config` sorts before digits, so Curator waits for
+// that node. `config` sorts after them.
 #[test]
 fn other_nodes_below_a_lock_only_block_curator() {
     let (context, client) = context_and_client();
@@ -312,6 +314,7 @@ fn contender(context: &TestContext, kind: ContenderKind) -> Contender {
         }
         Curator => (context.curator(), "acquire", ""),
         Kazoo => (context.kazoo(), "acquire", ""),
+        // An arbitrary identifier, followed by the extra pattern.
         KazooWithPattern => (context.kazoo(), "acquire", " somebody lock-"),
         KazooAsCurator => (context.kazoo(), "acquire-as-curator", ""),
     };

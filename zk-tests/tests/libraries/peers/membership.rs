@@ -3,7 +3,8 @@
 //!
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text. For
 //! example, `group join /g ID DATA` joins a group, and `group members /g 2` waits for two members
-//! and lists them. `service list` answers with `ID=URI=PAYLOAD` for each instance.
+//! and lists them. `service list` answers with `ID=URI=PAYLOAD` for each instance, plus `=disabled`
+//! for a disabled one. `service register` takes `BASE_PATH NAME ID HOST PORT PAYLOAD`.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,8 @@ fn our_members_and_curators_see_each_others_data() {
 fn our_members_and_kazoos_see_each_other() {
     let context = TestContext::new();
     // A `Party` stores the id as the node's data, so it has no payload. A `ShallowParty` names the
-    // node `<uuid>-<id>`, so a dash in the id tests how that name is split.
+    // node `<uuid>-<id>`. The ids below contain a dash, to check that the name is split at the
+    // right one.
     for (layout, kind, payload) in
         [(GroupLayout::KazooParty, "party", ""), (GroupLayout::KazooShallowParty, "shallow", "x")]
     {
@@ -108,6 +110,7 @@ fn our_client_recreates_the_node_when_curators_session_ends() {
     let context = TestContext::new();
     let client = context.client();
     let killable_peer = context.killable_peer(Library::Curator);
+    // `node keep PATH DATA` starts a `PersistentNode`.
     assert_eq!(killable_peer.request("node keep /node theirs"), "yes");
     let kept = KeptNode::new(&client, "/node").unwrap().data("ours").keep();
     // `KeptNode` is our `PersistentNode`. It is blocked while Curator's session owns the node.
@@ -229,7 +232,7 @@ fn our_client_reads_curators_instances() {
     assert_eq!(&*found.node, "one");
     // Later than 2017, so the unit is milliseconds.
     assert!(found.registered_at_ms > 1_500_000_000_000);
-    // The instance has all the template's variables, so the closure supplies none.
+    // The closure could supply extra variables for the URI template, but none is needed.
     assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
 
     peer.request("service update /s web one host 81 other");

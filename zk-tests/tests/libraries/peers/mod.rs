@@ -23,8 +23,8 @@ mod values;
 mod work_queues;
 mod zookeeper_client;
 
-/// Runs the other libraries. `languages` starts a process, which holds the session of a `peer`.
-/// Begin reading at `context`, which each test gets.
+/// Runs the other libraries. `languages` starts their processes, and `peer` controls one session in
+/// such a process. `context` is where a test gets its clients and peers.
 mod support {
     pub(crate) mod context;
     pub(crate) mod exclusion;

@@ -51,18 +51,18 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
 }
 
 #[test]
-fn each_item_is_taken_by_one_of_many() {
+fn competing_consumers_take_each_item_exactly_once() {
     const ITEMS: usize = 60;
     let (context, client) = context_and_client();
-    let one = context.curator();
-    let two = context.curator();
+    let first_peer = context.curator();
+    let second_peer = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
     for item in 0..ITEMS {
         assert_eq!(block_on(queue.put(item.to_string().as_bytes())).unwrap(), Put::Done);
     }
     // Each of the three consumers polls often enough to empty the queue alone.
     let theirs: Vec<_> = (0..ITEMS)
-        .flat_map(|_| [one.start_request("simple poll /queue"), two.start_request("simple poll /queue")])
+        .flat_map(|_| [first_peer.start_request("simple poll /queue"), second_peer.start_request("simple poll /queue")])
         .collect();
     let mut taken = Vec::new();
     while let Some(item) = block_on(queue.try_take()).unwrap() {
@@ -79,18 +79,18 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
     let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Kazoo);
-    let urgent = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Kazoo);
+    let priority_queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Kazoo);
     // Lower numbers are taken first. `one` and `two` get kazoo's default priority of 100, so they
     // come after the items with the priorities 0, 5 and 6.
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
     kazoo.request("queue put /queue two");
     kazoo.request("queue put /queue urgent 5");
-    assert_eq!(block_on(urgent.put(6, b"less urgent")).unwrap(), Put::Done);
-    assert_eq!(block_on(urgent.put(0, b"fire")).unwrap(), Put::Done);
+    assert_eq!(block_on(priority_queue.put(6, b"less urgent")).unwrap(), Put::Done);
+    assert_eq!(block_on(priority_queue.put(0, b"fire")).unwrap(), Put::Done);
     assert_eq!(kazoo.request("queue length /queue"), "5");
 
     assert_eq!(kazoo.request("queue get /queue"), "fire");
-    let first = block_on(urgent.take()).unwrap().into_item();
+    let first = block_on(priority_queue.take()).unwrap().into_item();
     assert_eq!(first.data().as_ref(), &b"urgent"[..]);
     assert_eq!(first.priority(), Some(5));
     assert_eq!(text(block_on(queue.take()).unwrap()), "less urgent");

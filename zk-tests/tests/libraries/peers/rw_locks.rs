@@ -186,10 +186,10 @@ fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     curator.request("write release /lock");
     let writing = writing.finish();
 
-    let mut second = start_peer_acquire(&context.curator(), "/lock", Read);
-    second.assert_waiting();
+    let mut later_read = start_peer_acquire(&context.curator(), "/lock", Read);
+    later_read.assert_waiting();
     writing.release().wait().unwrap();
-    second.wait_for_guard().release();
+    later_read.wait_for_guard().release();
 }
 
 #[test]
@@ -206,8 +206,8 @@ fn waiters_get_the_lock_when_a_session_ends() {
         killable_peer.kill();
         let reading = reading.wait_for_guard();
 
-        // The session of our client ends in the middle of the queue, so that waiters behind it get
-        // the lock.
+        // While our reader holds the lock, our writer queues up, and blocks a peer's reader behind
+        // it. When the writer's session expires, the peer's reader gets the lock too.
         let proxied_client = context.proxied_client();
         let mut writing = acquire_by_client(&proxied_client.client, lock(&proxied_client.client), Write);
         writing.assert_waiting();

@@ -34,9 +34,11 @@ const KINDS: [ContenderKind; 5] = [
 
 /// Returns whether `challenger` is expected to wait while `holder` has the only lease.
 ///
-/// In kazoo's layout, every child of the path counts as a lease, even the two parents that Curator
-/// creates for locks and leases. So kazoo's layout waits for Curator's, but not the reverse.
-/// Those parents are containers, so the wait ends when the server deletes them after the release.
+/// Contenders with the same layout wait for each other. Across layouts:
+///
+/// * Curator's layout counts only the children of `PATH/leases`, so it overlooks a kazoo holder.
+/// * kazoo's layout counts every child of `PATH` as a lease, including Curator's containers `locks`
+///   and `leases`. So it waits until the server deletes those, after the holder's release.
 fn waits_for(challenger: ContenderKind, holder: ContenderKind) -> bool {
     let has_kazoo_layout = |kind| matches!(kind, ContenderKind::Kazoo | ContenderKind::Ours(SemaphoreLayout::Kazoo));
     has_kazoo_layout(challenger) || !has_kazoo_layout(holder)
@@ -83,6 +85,7 @@ fn create_parent_for_kazoo(client: &Client, path: &str, challenger: ContenderKin
     let parent = match holder {
         // kazoo creates no containers.
         ContenderKind::Kazoo => return,
+        // The parent of the semaphore's internal lock.
         ContenderKind::Ours(SemaphoreLayout::Kazoo) => format!("{path}-__lock__"),
         ContenderKind::Ours(_) | ContenderKind::Curator | ContenderKind::CuratorsMutex => path.to_owned(),
     };
@@ -177,9 +180,9 @@ fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
         let ours = try_simultaneously(&Semaphore::new(&client, &path, 3).unwrap());
 
         let theirs = requests.map(|request| request.answer()).iter().filter(|answer| *answer == "yes").count();
-        // Fewer than three may succeed, because a try also counts the nodes of tries that then
-        // fail.
-        assert!(ours.len() + theirs <= 3, "round {round}: {} and {theirs}", ours.len());
+        // The total can be below three: each try creates a node, which other tries count as a lease
+        // even if its own try then fails.
+        assert!(ours.len() + theirs <= 3, "round {round}: too many leases: {} ours, {theirs} theirs", ours.len());
     }
 }
 
@@ -188,17 +191,17 @@ fn leases_are_free_when_a_session_ends() {
     run_in_parallel(&Library::ALL, |library, context, client| {
         let semaphore =
             |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(compatible_layout(library));
-        let first = context.killable_peer(library);
-        let second = context.killable_peer(library);
-        start_peer_acquire(&first, "/leases", 1).wait_for_guard();
+        let holder = context.killable_peer(library);
+        let waiter = context.killable_peer(library);
+        start_peer_acquire(&holder, "/leases", 1).wait_for_guard();
         // Our client queues behind a holder and a waiter, and both are killed. Their sessions can
         // expire in either order, so the dead waiter may briefly be next in line for the lease.
-        let mut middle = start_peer_acquire(&second, "/leases", 1);
+        let mut middle = start_peer_acquire(&waiter, "/leases", 1);
         middle.assert_waiting();
         let mut waiting = acquire_by_client(&client, semaphore(&client));
         waiting.assert_waiting();
-        second.kill();
-        first.kill();
+        waiter.kill();
+        holder.kill();
         waiting.wait_for_guard().release();
 
         // The reverse: our session expires while it has the lease, and a peer takes over.

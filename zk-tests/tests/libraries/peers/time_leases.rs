@@ -30,8 +30,8 @@ fn obtain_for_an_hour(lease: &TimeLease) -> LeaseAttempt {
     match block_on(lease.try_obtain(HOUR)).unwrap() {
         Leased::Obtained { .. } => LeaseAttempt::Obtained,
         Leased::Held { holder, until } => {
-            let rest = until.duration_since(SystemTime::now()).expect("it has not run out");
-            assert!(rest <= HOUR, "{rest:?}");
+            let remaining = until.duration_since(SystemTime::now()).expect("a held lease ends in the future");
+            assert!(remaining <= HOUR, "{remaining:?}");
             LeaseAttempt::HeldBy(holder)
         }
         other => panic!("{other:?}"),
@@ -48,8 +48,8 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
     let ours = lease(&client, "ours");
     assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
-    assert_eq!(kazoo.request("lease obtain /lease ours 3600"), "yes", "by the same name it is renewed");
-    assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::Obtained, "likewise");
+    assert_eq!(kazoo.request("lease obtain /lease ours 3600"), "yes", "the same holder name should renew");
+    assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::Obtained, "our client should renew the lease too");
 
     assert!(block_on(ours.give_up()).unwrap());
     // A holder name that needs escaping in JSON.

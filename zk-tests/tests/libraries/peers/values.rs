@@ -36,7 +36,7 @@ fn a_count_is_set_and_seen_by_all() {
     let kazoo = context.kazoo();
     curator.request("count start /value 7");
     let ours = SharedValue::new(&client, "/value", Count).unwrap();
-    assert!(block_on(ours.set_if_missing(&1)).unwrap().applied().is_none(), "Curator was first");
+    assert!(block_on(ours.set_if_missing(&1)).unwrap().applied().is_none(), "Curator has already created the node");
     wait_for_value(&ours, &7);
 
     assert!(block_on(ours.set(&-8)).unwrap().applied().is_some());
@@ -52,7 +52,7 @@ fn a_count_is_set_and_seen_by_all() {
     // That write has made `seen` outdated, so a second write based on it is refused.
     assert!(
         block_on(ours.compare_and_set(&seen, &12)).unwrap().applied().is_none(),
-        "it was seen before the last write"
+        "a write based on an outdated value was applied"
     );
     assert_eq!(curator.request("count hear /value 11"), "11");
     assert_eq!(curator.request("count try /value 12"), "yes");
@@ -81,8 +81,8 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
     block_on(client.delete("/value").into_future()).unwrap();
     assert!(block_on(ours.set(&8)).unwrap().applied().is_some());
     wait_for_value(&ours, &8);
-    // A `SharedCount` that starts now sees the new node. The first one may not, because Curator
-    // sets no watch on a missing node.
+    // A `SharedCount` that starts now sees the new node. The `SharedCount` of `curator` may miss
+    // it, because Curator sets no watch on a missing node.
     let later = context.curator();
     later.request("count start /value 9");
     assert_eq!(later.request("count get /value"), "8");
@@ -92,8 +92,9 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
 fn compressed_data_is_read_and_written_by_both() {
     let (context, client) = context_and_client();
     let curator = context.curator();
-    // Curator compresses empty data as a special case. With 200,000 repetitions, the uncompressed
-    // text exceeds the size limit of a node.
+    // `compressed create PATH TEXT N` writes TEXT repeated N times, and `compressed is` compares
+    // the node with that. Curator compresses empty data as a special case. With 200,000
+    // repetitions, the uncompressed text exceeds the size limit of a node.
     for times in [0, 1, 200_000] {
         let path = format!("/compressed-{times}");
         curator.request(&format!("compressed create {path} Größe {times}"));
@@ -113,25 +114,26 @@ fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
 /// concurrently. `recipe` names the library's counter in the requests.
 fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
     let (context, client) = context_and_client();
-    let one = context.peer(library);
-    let two = context.peer(library);
+    let first_peer = context.peer(library);
+    let second_peer = context.peer(library);
     let number = number(&client, layout);
-    let applied = |outcome: Outcome<_>| outcome.applied().expect("nothing was lost");
+    let applied = |outcome: Outcome<_>| outcome.applied().expect("the addition is applied");
 
     assert_eq!(applied(block_on(number.add(-7)).unwrap()).after, -7);
-    assert_eq!(one.request(&format!("{recipe} get /number")), "-7");
-    assert_eq!(one.request(&format!("{recipe} add /number 300")), "293");
+    assert_eq!(first_peer.request(&format!("{recipe} get /number")), "-7");
+    assert_eq!(first_peer.request(&format!("{recipe} add /number 300")), "293");
     assert_eq!(block_on(number.get()).unwrap(), 293);
 
     // Each of the three sessions adds 1 twenty times: 293 + 60 = 353.
     let add = format!("{recipe} add /number 1");
-    let theirs: Vec<_> = (0..20).flat_map(|_| [one.start_request(&add), two.start_request(&add)]).collect();
+    let theirs: Vec<_> =
+        (0..20).flat_map(|_| [first_peer.start_request(&add), second_peer.start_request(&add)]).collect();
     for _ in 0..20 {
         applied(block_on(number.add(1)).unwrap());
     }
     theirs.into_iter().for_each(|request| _ = request.answer());
     assert_eq!(block_on(number.get()).unwrap(), 353);
-    assert_eq!(two.request(&format!("{recipe} get /number")), "353");
+    assert_eq!(second_peer.request(&format!("{recipe} get /number")), "353");
 }
 
 #[test]

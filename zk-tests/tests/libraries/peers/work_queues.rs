@@ -170,7 +170,7 @@ fn curator_takes_returned_items_when_the_queue_changes() {
     assert_eq!(both.item().parts(), ["one", "two"]);
     consumer.request("queue consume /queue /claims");
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
-    assert_eq!(consumer.request("queue next /queue"), "three", "it has seen that the first is claimed");
+    assert_eq!(consumer.request("queue next /queue"), "three", "Curator should skip the claimed node");
 
     // `nack` deletes only the claim. Curator notices that when `done` removes "three" from the
     // queue.
@@ -183,7 +183,7 @@ fn curator_takes_returned_items_when_the_queue_changes() {
 }
 
 #[test]
-fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
+fn items_with_ids_are_removed_by_either_side_unless_they_are_claimed() {
     let (context, client) = context_and_client();
     let curator = context.curator();
     let queue = IdQueue::new(&client, "/queue").unwrap().claims_below("/claims").unwrap();
@@ -196,10 +196,11 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
 
     let one = block_on(queue.take()).unwrap();
     assert_eq!(item_text(&one).as_str(), "one");
-    // Curator writes slashes as underscores when it puts, but not when it searches.
+    // A put replaces each slash in the id with an underscore. Curator's `remove` does not, so it
+    // must be given the replaced id.
     assert_eq!(one.item().key(), Some("first_id"));
     // The answer is the number of removed items.
-    assert_eq!(curator.request("id remove /queue first_id"), "0", "it is worked on");
+    assert_eq!(curator.request("id remove /queue first_id"), "0", "Curator should not remove a claimed item");
     assert_eq!(curator.request("id remove /queue second_id"), "1");
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
     assert!(block_on(queue.is_empty()).unwrap());

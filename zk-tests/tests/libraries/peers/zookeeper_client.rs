@@ -5,7 +5,7 @@
 //!
 //! * That crate looks for a configured *name*, such as `job-`, within the node names.
 //! * Our `Lock` with a `node_prefix` accepts every node that ends with a sequence number.
-//! * A *default* lock, which has no `node_prefix`, accepts a prefix that ends with `lock-`.
+//! * Our `Lock` without one, a *default lock*, accepts nodes with `lock-` before that number.
 //!
 //! *Ours* is this project's client. A `PolledFuture` advances only in `assert_waiting` and
 //! `finish`.
@@ -79,7 +79,7 @@ impl Theirs {
         let held = ours.finish();
 
         let mut theirs = pin!(self.acquire());
-        assert!(self.is_waiting(theirs.as_mut()), "two holders");
+        assert!(self.is_waiting(theirs.as_mut()), "the other crate got the lock while ours held it");
         drop(held);
         block_on(theirs);
     }
@@ -95,7 +95,7 @@ fn acquire(client: &Client, prefix: Option<&str>) -> PolledFuture<LockGuard> {
 }
 
 #[test]
-fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
+fn the_recommended_prefix_takes_turns_with_the_other_crate_and_a_default_lock() {
     let prefixes = [
         Prefix::Curator { name: "latch-" },
         Prefix::Curator { name: "job1" },
@@ -104,8 +104,8 @@ fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
         Prefix::Custom { prefix: "x-77-", name: "x-" },
     ];
     run_in_parallel(&prefixes, |prefix, context, client| {
-        // In `n-lock-`, for example, the other crate finds its name `n-`, and a default lock finds
-        // `lock-`.
+        // The guide recommends the other crate's name followed by `lock-`. In `n-lock-`, for
+        // example, the other crate finds its name `n-`, and a default lock finds `lock-`.
         let recommended = format!("{}lock-", prefix.name());
         Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(&recommended)));
 
@@ -120,7 +120,7 @@ fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
 }
 
 #[test]
-fn the_same_name_excludes_the_other_crate() {
+fn our_lock_takes_turns_with_the_other_crate_if_it_uses_that_name_as_prefix() {
     let prefixes = [
         Prefix::Curator { name: "job-" },
         Prefix::Shared { name: "n-" },
@@ -132,14 +132,14 @@ fn the_same_name_excludes_the_other_crate() {
 }
 
 #[test]
-fn a_default_lock_excludes_curators_lock_name() {
+fn a_default_lock_takes_turns_with_a_contender_named_like_curators_lock() {
     let (context, client) = context_and_client();
 
     Theirs::connect(&context, Prefix::Curator { name: "lock-" }).assert_takes_turns_with(acquire(&client, None));
 }
 
 #[test]
-fn a_default_latch_excludes_curators_latch_name() {
+fn a_default_latch_takes_turns_with_a_contender_named_like_curators_latch() {
     let (context, client) = context_and_client();
     let latch = LeaderLatch::new(&client, PATH).unwrap();
     let leader = PolledFuture::new(&client, async move {
@@ -153,7 +153,7 @@ fn a_default_latch_excludes_curators_latch_name() {
 
 /// With mismatched names there is no mutual exclusion, whichever side acquires first.
 #[test]
-fn a_default_lock_and_another_name_both_hold() {
+fn a_default_lock_and_a_contender_with_another_name_ignore_each_other() {
     let (context, client) = context_and_client();
     let theirs = Theirs::connect(&context, Prefix::Curator { name: "job-" });
 

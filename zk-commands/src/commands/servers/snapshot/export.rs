@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// Only the counters of ClickHouse Keeper need a correction, and these files are ZooKeeper's.
+/// A node's *counter*, the number of its next sequential child, is computed from its `Stat`. That
+/// needs a correction on ClickHouse Keeper, but this command reads only ZooKeeper's files.
 const NO_KEEPER_CORRECTION: Option<Zxid> = None;
 
 impl Snapshot {
@@ -71,7 +72,6 @@ impl Snapshot {
                 continue;
             }
             let acl = if with_acl { node.acl.as_deref() } else { None };
-            // The number that the node's next sequential child would get.
             let counter = self.counters.then(|| Counter::new(&node.client_stat(), NO_KEEPER_CORRECTION).next_number());
             report.import_problems.add(path, node.data.as_deref(), acl, counter);
             report.add_exported(tree, path, node);
@@ -94,7 +94,8 @@ impl Snapshot {
         // Without `--counters`, an imported node may hand out a sequence number a second time.
         let lagging_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
         report.import_problems.warn(lagging_counters);
-        // Lost versions and quotas matter in a backup, but not if the user wants only the data.
+        // An export omits node versions and quotas, which matters only for a backup. `--no-acl`
+        // without `--counters` suggests that the user wants just the data.
         let looks_like_backup = !self.no_acl || self.counters;
         if looks_like_backup {
             report.versions_and_quotas.warn();
@@ -150,8 +151,8 @@ impl<'a> ExportReport<'a> {
     }
 }
 
-/// Returns a finder that has visited all these nodes. It holds the sequence counters that would be
-/// too low after an import.
+/// Finds the nodes whose counter would be too low after an import. The returned `LagFinder` holds
+/// the result.
 fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     // `LagFinder` needs the nodes in depth-first order.
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));

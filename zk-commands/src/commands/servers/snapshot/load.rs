@@ -60,9 +60,8 @@ impl LoadedTree {
         // Only the final tree matters, so the callback ignores each transaction.
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
-        // `missing_end` (our `incomplete_log_failure`) is set if a snapshot's name shows that the
-        // logs end too early. That is fatal if the user asked for a specific moment. Otherwise the
-        // older tree is still useful.
+        // `missing_end` is set if the logs end before the zxid in a snapshot's file name. That is
+        // fatal if the user asked for a specific moment. Otherwise the older tree is still useful.
         match replayed.missing_end {
             None => check_moment_reached(&files, at, last)?,
             Some(failure) if at.is_some() => return Err(failure),
@@ -74,8 +73,8 @@ impl LoadedTree {
             Some(false) => DigestCheck::Differs,
             None => DigestCheck::NotChecked,
         };
-        // If the logs skip an epoch, either its leader wrote nothing or a log is missing. Only a
-        // matching digest rules out the latter.
+        // Warn of epochs that the logs skip: either their leader wrote nothing, or a log file is
+        // missing. A matching digest shows that nothing is missing.
         if digest != DigestCheck::Matches {
             replayed.print_possible_gaps();
         }
@@ -136,10 +135,10 @@ fn report_wrong_digest(last: Zxid, ignores_digest: bool) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Fails or warns if a replay that ended at `last` may not have reached the requested moment.
-/// Without logs, it does so even if no moment was requested.
+/// Fails or warns if the tree after transaction `last` may not be the one that the user asked for:
+/// the tree as of `at`, or the latest one if `at` is `None`.
 ///
-/// A time needs no warning, because it normally falls between two transactions.
+/// If `at` is a time, no exact match is expected: it normally falls between two transactions.
 fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result<(), Failure> {
     if matches!(at, Some(Moment::Zxid(zxid)) if zxid == last) {
         return Ok(());

@@ -83,6 +83,7 @@ pub(crate) struct Snapshot {
     counters: bool,
 }
 
+// What to print. With none of these flags, the command prints a summary.
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 struct Selection {
@@ -137,7 +138,7 @@ impl Snapshot {
             self.export(&mut output, &loaded.tree)
         } else if let Some(path) = &self.mode.get {
             let Some(node) = loaded.tree.get(path) else {
-                // With incomplete logs, the node may well have existed.
+                // If the logs are incomplete, report that instead: the node may have existed.
                 let missing = || Failure::new(Exit::NoNode, "the node did not exist").about(path);
                 return Err(loaded.incomplete_log_failure.unwrap_or_else(missing));
             };
@@ -176,6 +177,7 @@ impl Snapshot {
     /// Runs `--check`: verifies a backup and prints its summary.
     fn check(&self, options: &Options, output: &mut Output) -> Result<(), Failure> {
         let backup::Backup { tree, last, has_digest } = backup::check(options, &self.files)?;
+        // `backup::check` has already failed if the digest differs.
         let digest = if has_digest { DigestCheck::Matches } else { DigestCheck::NotChecked };
         let loaded = LoadedTree { tree, last: last.zxid, digest, incomplete_log_failure: None };
         loaded.print_summary(output, Some(self.zone.format(last.time_ms)))?;
@@ -201,15 +203,15 @@ impl Snapshot {
                 _ => false,
             };
             if !is_unchanged {
-                change::print(output, path, old.map(state), new.map(state))?;
+                change::print(output, path, old.map(data_and_acl), new.map(data_and_acl))?;
             }
         }
         Ok(())
     }
 }
 
-/// Returns the parts of a node that are compared.
-fn state(node: &Node) -> State<'_> {
+/// Returns a node's data and ACL, for printing.
+fn data_and_acl(node: &Node) -> State<'_> {
     // A missing ACL is printed as an empty one.
     State { data: node.data.as_deref(), acl: Some(node.acl.as_deref().unwrap_or_default()) }
 }
@@ -218,7 +220,8 @@ fn print_node(output: &mut Output, path: &str, node: &Node) -> Result<(), Failur
     if !output.is_json() {
         return output.data(node.data.as_deref().unwrap_or_default());
     }
-    let Value::Object(mut object) = state(node).value() else { return Ok(()) };
+    // `State::value` always returns an object, with the data and the ACL.
+    let Value::Object(mut object) = data_and_acl(node).value() else { return Ok(()) };
     object.insert("path".into(), path.into());
     object.insert("stat".into(), json::stat(&node.client_stat()));
     output.value(&object.into())

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// Whether the command has `ADMIN` under an ACL. The key is the ACL's entries, as text.
+/// Caches whether an ACL grants `ADMIN` to this session. The key is the ACL's entries, as text.
 type AdminByAcl = HashMap<Vec<String>, bool>;
 
 impl NewAcl<'_> {
@@ -46,8 +46,8 @@ impl NewAcl<'_> {
         let mut admin_by_acl = AdminByAcl::new();
         for_each_acl(self.session, self.root, |path, node| match node {
             Some(node) if self.would_set(path, &node, &mut admin_by_acl)? => {
-                // A real run could list these children after changing the ACL, but a dry run
-                // cannot.
+                // The current ACL forbids listing this node's children. A real run could list them
+                // after setting the new ACL, but a dry run cannot.
                 if node.hides_children() {
                     note(format_args!(
                         "zk: {path}: the nodes below would change too, but only the new list shows them"
@@ -55,7 +55,7 @@ impl NewAcl<'_> {
                 }
                 self.print_change(output, path, &node.acl)
             }
-            // The command would skip the node, or may not even read its ACL (`None`).
+            // A real run would skip the node. `None` means that reading its ACL was denied.
             Some(_) | None => {
                 self.session.failures.report(Failure::from(Error::Server(ErrorCode::NoAuth)).about(path));
                 Ok(())
@@ -78,9 +78,9 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
-        // If the current ACL hides the children, the node is changed only if the new ACL may let
-        // the command list them, or if there are none.
-        Ok(!node.hides_children() || self.would_miss_no_child(path))
+        // `set_tree` skips a node that has children which neither the current nor the new ACL lets
+        // it list.
+        Ok(!node.hides_children() || self.should_set_unreadable(path))
     }
 
     /// Returns whether the command may replace the ACL of a node.

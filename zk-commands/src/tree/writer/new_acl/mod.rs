@@ -20,7 +20,7 @@
 //! | `getChildren` | `READ` |
 //! | `getACL` | `READ` or `ADMIN`; without `ADMIN`, the server hides password hashes |
 //!
-//! Unlike in the parent module, paths are client paths: they are relative to the chroot.
+//! Paths in these modules are relative to the chroot, whereas the parent module uses server paths.
 
 mod dry_run;
 mod risks;
@@ -57,16 +57,17 @@ impl<'a> NewAcl<'a> {
         // `getACL` shows that the node exists, even to a client with `ADMIN` but without `READ`.
         session.read(session.client.get_acl(root)).about(root)?;
         let server_root = session.client.root().to_server(root);
-        // Tries out the ACL's ids on the server, in transactions that change nothing.
+        // Asks the server which of the ACL's ids it accepts, and which match this session. The
+        // probing transactions change nothing.
         let grants = Grants::probe(session, &server_root, [acl].into_iter())?;
         grants.check_accepted(acl).map_err(with_nothing_changed_note).about(root)?;
         Ok(Self { session, root, acl, grants })
     }
 
-    /// Returns whether `-R` would miss no child by setting the ACL of a node that it cannot read.
-    /// Either the new ACL could grant `READ`, so that the command can list the children afterwards,
-    /// or the node's `Stat` shows no children.
-    fn would_miss_no_child(&self, path: &str) -> bool {
+    /// Returns whether `-R` should change a node whose current ACL forbids listing its children. It
+    /// should if the new ACL may grant `READ`, so that the children can be listed afterwards, or if
+    /// the node has no children.
+    fn should_set_unreadable(&self, path: &str) -> bool {
         if self.grants.may_allow(self.acl, Perms::READ) {
             return true;
         }

@@ -72,7 +72,8 @@ impl NewAcl<'_> {
         let mut first_with_hidden_children = None;
         for_each_acl(self.session, self.root, |path, node| {
             progress.step();
-            // A command that may not read an ACL lacks `ADMIN`, so it will not change that ACL.
+            // `None` means that `getACL` was denied. Then the user lacks `ADMIN`, so the node will
+            // keep its ACL.
             let Some(node) = node else { return Ok(()) };
             opened.add_if_opened(path, &node.acl, self.acl);
             if node.hides_children() {

@@ -57,9 +57,9 @@ impl NewAcl<'_> {
     /// Decides whether a lost `setACL` was applied, when [`resend`](Self::resend) could not tell.
     /// That happens if the new ACL keeps the command from reading it back in full.
     ///
-    /// `old_stat` is the node's `Stat` from before the write, when the command could still read the
-    /// node. It is returned in place of the new `Stat` if the node has become unreadable. Returns
-    /// [`Error::Lost`] if the node shows no sign of the write.
+    /// `old_stat` must have been read before the write. If the write was applied, returns the
+    /// node's new `Stat`, or `old_stat` if the node has become unreadable. Returns [`Error::Lost`]
+    /// if the node shows no sign of the write.
     pub(super) fn confirm_by_old_stat(&self, path: &str, old_stat: Stat) -> Result<Stat, Error> {
         match self.send_get_acl(path).wait() {
             Ok((shown_acl, stat)) => {
@@ -69,7 +69,8 @@ impl NewAcl<'_> {
                 let looks_like_new_acl = with_known_hashes(&shown_acl, self.acl) == self.acl;
                 if was_set_once && looks_like_new_acl { Ok(stat) } else { Err(Error::Lost) }
             }
-            // The node was readable before, and the new ACL explains why it no longer is.
+            // The node was readable before, and the new ACL is not known to grant `READ`. So the
+            // refusal counts as evidence that the write was applied.
             Err(Error::Server(ErrorCode::NoAuth)) if !self.grants.allows(self.acl, Perms::READ) => Ok(old_stat),
             Err(_) => Err(Error::Lost),
         }

@@ -95,9 +95,9 @@ impl TreeUpdate<'_> {
             }
             let old_stat = match read {
                 Ok(stat) => Some(stat),
-                // Change an unreadable node only if no child would be missed: either the new ACL
-                // may grant `READ`, or the node has no children.
-                Err(failure) if is_denied(&failure) && new_acl.would_miss_no_child(&path) => None,
+                // The old ACL denies `READ`. Change the node anyway if the new ACL may grant
+                // `READ`, or if there are no children to find.
+                Err(failure) if is_denied(&failure) && new_acl.should_set_unreadable(&path) => None,
                 Err(failure) => {
                     failures.report(failure);
                     continue;
@@ -114,7 +114,8 @@ impl TreeUpdate<'_> {
         in_flight.try_for_each(|(node, reply)| self.handle_reply(node, reply))
     }
 
-    /// Starts a walk that returns children before their parent, without the servers' own nodes.
+    /// Starts a walk that returns children before their parent, and skips reserved nodes such as
+    /// `/zookeeper`.
     fn start_walk(&self, top_path: &str) -> Result<TreeWalk<Stat>, Failure> {
         let session = self.new_acl.session;
         let walk = walk_tree(&session.client, session, top_path)?.stats_only();
@@ -150,10 +151,11 @@ impl TreeUpdate<'_> {
         Ok(())
     }
 
-    /// Resends a `setACL` whose reply was lost. That may not settle the result: if the first
-    /// request has removed the command's `ADMIN` permission, the server refuses the second, and
-    /// `resend` may return `Lost`. This then looks for signs of the write, such as an ACL version
-    /// one higher than the walk has read.
+    /// Resends a `setACL` whose reply was lost. Returns `Lost` if the result remains unknown.
+    ///
+    /// If the first request has removed the command's `ADMIN` permission, the server refuses the
+    /// second, and `resend` may be unable to tell the result. `confirm_by_old_stat` then looks for
+    /// signs of the write, such as an ACL version one higher than in `old_stat`.
     fn recover_lost_reply(&self, node: &SentNode) -> Result<Stat, Error> {
         let any_version = None;
         match (self.new_acl.resend(&node.path, any_version), node.old_stat) {
