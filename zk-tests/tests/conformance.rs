@@ -37,7 +37,8 @@ impl AdapterWithIo for OnTokio {
 }
 
 fn main() -> ExitCode {
-    // Also run on in-memory imitations of older servers and Keeper, and with injected I/O faults.
-    // As the reference adapter, tokio always runs the scenarios of the core and the recipes too.
+    // `on_imitations` adds runs against in-memory imitations of older servers and Keeper.
+    // `through_io` adds runs with injected I/O faults. `as_reference` adds the scenarios that do
+    // not depend on the adapter: those of the recipes, and those on real servers.
     Suite::new(|| OnTokio).on_imitations().through_io().as_reference().run()
 }

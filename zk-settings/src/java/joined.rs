@@ -31,8 +31,10 @@ pub(super) fn refuse_joined_properties(file: &str, properties: &[Property]) -> R
     Ok(())
 }
 
-/// Detects a stray trailing backslash, as in lines copied from a `java` command. The file may also
-/// configure other programs: their properties are refused only if they hide a security setting.
+/// Detects a stray trailing backslash, as in lines copied from a `java` command.
+///
+/// The file may also configure other programs. If `property` belongs to one of them, this returns
+/// `true` only if the joined line is a security setting.
 fn continues_into_next_property(property: &Property) -> bool {
     property.continuations.iter().any(|line| {
         let Some(joined_key) = apparent_key(line) else { return false };

@@ -69,7 +69,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Fails if a security setting is left after the caller has taken all supported ones.
-    pub(super) fn refuse_unsupported(&self) -> Result<(), SettingsError> {
+    pub(super) fn refuse_remaining_security_keys(&self) -> Result<(), SettingsError> {
         // `intended_key` repairs a stray blank: `zookeeper.client secure=true` has the key
         // `zookeeper.client`, but was meant as `zookeeper.client.secure`.
         let is_refused =

@@ -45,9 +45,8 @@ impl Sasl {
     /// `serviceName`, `storeKey`, `storePass` and a server's `user_…` have no effect. Values may
     /// contain `${user.home}`, `${user.name}`, `${user.dir}` and `${/}`.
     ///
-    /// `renewTGT=true` needs a keytab, from which the client gets new tickets, because GSSAPI
-    /// cannot renew those in a cache. Without a keytab, the option causes a
-    /// [warning](crate::Settings::warnings).
+    /// GSSAPI cannot renew the tickets in a cache, but the client can get new ones with a keytab.
+    /// So `renewTGT=true` without a keytab causes a [warning](crate::Settings::warnings).
     ///
     /// # Errors
     ///
@@ -109,6 +108,7 @@ fn kerberos(options: &mut Options<'_>, warnings: &mut Vec<SettingsError>) -> Res
         principal: options.take("principal")?,
         keytab: options.take("keyTab")?.as_deref().map(without_scheme),
         ticket_cache: options.take("ticketCache")?,
+        // With both, the client falls back to the cache if it cannot open the keytab.
         is_keytab_optional: uses_keytab && uses_cache,
     };
     if login.keytab.is_some() && !uses_keytab {
@@ -148,6 +148,7 @@ impl Options<'_> {
     /// Removes an option, and returns its value with each `${name}` expanded.
     fn take(&mut self, key: &str) -> Result<Option<String>, SettingsError> {
         let Some(value) = self.module.options.remove(key) else { return Ok(None) };
+        // `file::decode` has replaced invalid UTF-8 with this character.
         if value.contains(char::REPLACEMENT_CHARACTER) {
             return Err(self.error(key, "this is not UTF-8: save the file as UTF-8"));
         }
@@ -177,7 +178,8 @@ fn expand(mut rest: &str) -> Option<String> {
         let is_literal = after.starts_with('{');
         let Some((name, after)) = after.split_once(if is_literal { "}}" } else { "}" }) else { break };
         if is_literal {
-            expanded.push_str(&rest[..rest.len() - after.len()]);
+            let literal_end = rest.len() - after.len();
+            expanded.push_str(&rest[..literal_end]);
         } else {
             expanded.push_str(before);
             expanded.push_str(&system_property(name)?);

@@ -62,9 +62,9 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
 
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
 fn guess_intended_key(line: &str, key: &str) -> String {
-    // A blank has cut a security key short if the line spells out a prefix that is longer than
-    // `key`. For example, `zookeeper.client secure true` becomes `zookeeperclientsecuretrue`, which
-    // begins like `zookeeper.client.secure`.
+    // Look for a security key that a stray blank has cut short, as in `zookeeper.client secure
+    // true`. Ignoring blanks and dots, such a line begins with a security prefix, although `key` is
+    // too short to contain that prefix.
     let without_blanks_and_dots = line.replace(BLANKS, "").replace('.', "");
     let broken_prefix = SECURITY_PREFIXES
         .into_iter()
@@ -83,7 +83,7 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
     let mut lines = Vec::new();
     let mut parts = Vec::new();
     let mut first = 0;
-    // The added empty line ends a last line that has a trailing backslash.
+    // Append an empty line, so that the last group ends even if the text ends with a backslash.
     for (number, line) in (1..).zip(text.split('\n').chain([""])) {
         let line = line.trim_start_matches(BLANKS);
         if parts.is_empty() {

@@ -26,7 +26,7 @@ const SECURITY_WORDS: [&str; 13] = [
     "password",
 ];
 
-/// Security settings that the JVM reads, and those of `zoo.cfg`, which lack `zookeeper.`.
+/// Security keys that do not begin with `zookeeper.`: those of the JVM, and those of `zoo.cfg`.
 const SECURITY_PREFIXES: [&str; 5] =
     ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
 
@@ -50,8 +50,8 @@ pub(super) fn is_security_setting(key: &str) -> bool {
     }
     let has_security_word = |text: &str| SECURITY_WORDS.iter().any(|word| text.contains(word));
     if let Some((before, after)) = key.split_once("zookeeper") {
-        // `authorizer.zookeeper.ssl.protocol` configures another client. Anything else before the
-        // word, such as a quote or an invisible character, is a typo in a key for this client.
+        // A dotted prefix, as in `authorizer.zookeeper.ssl.protocol`, means that the key configures
+        // another client. Any other prefix, such as a quote or an invisible character, is a typo.
         let is_for_another_client = before.ends_with('.');
         return !is_for_another_client && has_security_word(after);
     }

@@ -10,7 +10,7 @@ use crate::support::{Directory, run};
 const FILES: usize = 5_000;
 
 #[test]
-#[ignore = "it compiles a Java program; the nightly run has it"]
+#[ignore = "it compiles a Java program; the nightly job runs it"]
 fn properties_are_read_as_java_reads_them() {
     let pieces =
         ["a", "t", "ä", " ", "\t", "\x0c", "=", ":", "#", "!", "\\", "\\", "\\u00e4", "\\u0", "\n", "\r", "\r\n"];
@@ -24,7 +24,7 @@ fn properties_are_read_as_java_reads_them() {
 }
 
 #[test]
-#[ignore = "it compiles a Java program; the nightly run has it"]
+#[ignore = "it compiles a Java program; the nightly job runs it"]
 fn jaas_is_read_as_java_reads_it() {
     let pieces = [
         "a", "n", "ä", "1", "47", ".", "-", "*", " ", "\"", "\"", "\\", "\n", "/", "/*", "*/", "'", "#", "${", "${/}",
@@ -66,7 +66,7 @@ fn compare(format: &str, files: &[String], read: fn(&[u8]) -> Option<String>) {
     // The comparison would prove little if nearly all random files were invalid.
     assert!(by_java.iter().filter(|line| **line != "refused").count() > files.len() / 4);
     for (file, by_java) in files.iter().zip(by_java) {
-        let digits = |text: String| text.bytes().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
-        assert_eq!(read(file.as_bytes()).map_or("refused".into(), digits), by_java, "{file:?}");
+        let to_hex = |text: String| text.bytes().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
+        assert_eq!(read(file.as_bytes()).map_or("refused".into(), to_hex), by_java, "{file:?}");
     }
 }

@@ -56,8 +56,8 @@ fn an_invalid_variable_is_named() {
         assert_error_contains(from_variables(&[(name, value)]), &[name, "several lines"]);
     }
     assert_error_contains(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
-    // A digest ACL takes a Base64 hash, not a password. The last two passwords have the length of a
-    // hash, but one lacks the padding and one is hex.
+    // A digest ACL takes a Base64 hash, not a password. The last two passwords only resemble a
+    // hash: 28 characters without the final `=` of Base64, and 64 hexadecimal digits.
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_error_contains(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
@@ -72,7 +72,7 @@ fn an_invalid_variable_is_named() {
 fn each_adapter_reads_the_environment_and_misnamed_security_variables_are_refused() {
     let server = TestServer::builder().sasl_user("bob", "secret").required_sasl().start().unwrap();
     // Runs the ignored test below in a child process, which inherits no `ZK_…` variable.
-    let mut process = child_test_command("environment::connects_by_each_adapter");
+    let mut process = child_test_command("environment::connects_with_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
     // The client reads none of these, but has no reason to refuse them.
@@ -84,7 +84,7 @@ fn each_adapter_reads_the_environment_and_misnamed_security_variables_are_refuse
         "ZK_ORACLE",
         // Docker sets this for a service named `zk-tls`.
         "ZK_TLS_ENV_LANG",
-        // A script may have built `ZK_SASL`, which is set too, from this part.
+        // Tolerated because `ZK_SASL` is set: a script may have built that from this variable.
         "ZK_SASL_PASSWORD",
         // Kubernetes sets these for a service named `zk-tls`.
         "ZK_TLS_SERVICE_HOST",
@@ -121,7 +121,7 @@ fn each_adapter_reads_the_environment_and_misnamed_security_variables_are_refuse
 
 #[tokio::test]
 #[ignore = "another test runs this with its own environment"]
-async fn connects_by_each_adapter() {
+async fn connects_with_each_adapter() {
     if !is_child_process() {
         return;
     }

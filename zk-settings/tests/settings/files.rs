@@ -205,7 +205,7 @@ fn the_java_files_fill_in_what_is_not_set() {
 }
 
 #[test]
-fn incomplete_settings_make_no_builder() {
+fn builder_fails_for_incomplete_or_conflicting_settings() {
     for (text, message) in [
         ("", "ZK_SERVERS"),
         ("servers = 'a'\nsasl = 'kerberos'\njaas = 'a'", "not both"),

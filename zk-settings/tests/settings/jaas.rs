@@ -62,6 +62,7 @@ fn kerberos_has_a_keytab_or_a_cache() {
         other => panic!("{other:?}"),
     };
 
+    // Each result is `[principal, keytab, ticket cache]`, with "" for an unset value.
     assert_eq!(login(r#"useKeyTab=true keyTab="file:/a" renewTGT=true principal="bob@A""#), ["bob@A", "/a", ""]);
     assert_eq!(login(r#"useTicketCache="true" ticketCache="/b" renewTicket=true"#), ["", "", "/b"]);
     assert_eq!(login("useKeyTab=false useTicketCache=true storeKey=true renewTGT=false"), ["", "", ""]);
@@ -102,7 +103,7 @@ fn errors_name_unsupported_modules_and_options() {
             options: "username=a password=b; other.Module optional",
             message: "other.Module: a second",
         },
-        // Names are case-sensitive, and the second one has a lower-case `t`.
+        // Option names are case-sensitive, so `useKeytab` is unknown.
         Case { module: KERBEROS, options: "useKeyTab=true useKeytab=true", message: "useKeytab: this option" },
         Case { module: KERBEROS, options: "useKeyTab=yes", message: "useKeyTab: expected true or false" },
         Case { module: KERBEROS, options: "useKeyTab=true useFirstPass=true", message: "useFirstPass: only false" },

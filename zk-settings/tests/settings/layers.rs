@@ -11,9 +11,9 @@ use zk_settings::{Settings, SettingsError};
 
 use crate::{
     security_settings::{
-        ACCEPT_COMMON_NAME, ACL, ALIAS, AUTH, CA, CERT, CREATOR_ACL, CRL, IMPLYING_TLS, JAAS, KEY_STORE, NAME_CHECK,
-        NO_NAME_CHECK, PASSWORDS, REFUSE_COMMON_NAME, REQUIRING_CREDENTIALS, SASL, SASL_OFF, SASL_ON, SUITES, Setting,
-        TLS_NAME, TLS_OFF, TLS_ON, TRUST_STORE_PATH, TRUST_STORE_PROPERTY, VERSIONS,
+        ACCEPT_COMMON_NAME, ACL, ALIAS, AUTH, BARE_TRUST_STORE, CA, CERT, CREATOR_ACL, CRL, IMPLYING_TLS, JAAS,
+        JAVA_TRUST_STORE, KEY_STORE, NAME_CHECK, NO_NAME_CHECK, PASSWORDS, REFUSE_COMMON_NAME, REQUIRING_CREDENTIALS,
+        SASL, SASL_OFF, SASL_ON, SUITES, Setting, TLS_NAME, TLS_OFF, TLS_ON, VERSIONS,
     },
     support::{Directory, assert_error_contains, toml},
 };
@@ -85,7 +85,9 @@ fn with_explicit_tls_flag(settings: Settings) -> Settings {
 }
 
 /// Puts `higher` above `lower` in every pair of layers that can express them, and asserts
-/// `check(merged, higher_only)`. These are the resolved settings with and without `lower`.
+/// `check(merged, higher_only)`.
+///
+/// `merged` is the result of resolving both settings, and `higher_only` of resolving just `higher`.
 fn assert_in_all_layer_pairs(
     directory: &Directory,
     higher: Setting,
@@ -107,20 +109,20 @@ fn assert_in_all_layer_pairs(
             pairs += 1;
         }
     }
-    assert!(pairs > 0, "{higher:?} over {lower:?}");
+    assert!(pairs > 0, "no pair of layers can express {higher:?} over {lower:?}");
 }
 
 #[test]
 fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let directory = Directory::new("replaces");
-    // Each list has pairs `(higher, lower)` in which `lower` must leave no trace.
+    // Each list has pairs `(higher, lower)` whose merge must equal `higher` alone.
     let same =
         [AUTH, ACL, SASL, JAAS].into_iter().chain(IMPLYING_TLS).chain(PASSWORDS).map(|setting| (setting, setting));
     let alternatives = [
         (ACL, CREATOR_ACL),
         (SASL, JAAS),
         (TLS_ON, TLS_OFF),
-        (CA, TRUST_STORE_PATH),
+        (CA, BARE_TRUST_STORE),
         (CERT, KEY_STORE),
         // An alias names a key in a key store, so it chooses a store instead of PEM files.
         (CERT, ALIAS),
@@ -131,15 +133,16 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
     let over_tls_off = IMPLYING_TLS.map(|setting| (setting, TLS_OFF));
     let one_way = [
-        // `TRUST_STORE_PROPERTY` exists only in the lowest layer, so it cannot be `higher`. It
-        // implies `accept_common_name`, which must be dropped too.
-        (CA, TRUST_STORE_PROPERTY),
-        (TRUST_STORE_PATH, TRUST_STORE_PROPERTY),
-        // `only_a_higher_switch_turns_protection_off` tests `SASL_OFF` over a login.
+        // Java properties are the lowest layer, so these pairs have no reverse. Replacing a Java
+        // trust store must also drop the `accept_common_name` that it implies.
+        (CA, JAVA_TRUST_STORE),
+        (BARE_TRUST_STORE, JAVA_TRUST_STORE),
+        // A JAAS file turns SASL back on.
         (JAAS, SASL_OFF),
+        // The reverse is an error, because `SASL_ON` alone has no credentials.
         (SASL_OFF, SASL_ON),
-        // Setting `accept_common_name` turns the name check back on. The reverse pairs would leave
-        // a trace: a higher `NO_NAME_CHECK` does not clear `accept_common_name`.
+        // Either value of `accept_common_name` turns the host name check back on. The reverse does
+        // not hold: a higher `NO_NAME_CHECK` keeps the lower `accept_common_name`.
         (ACCEPT_COMMON_NAME, NO_NAME_CHECK),
         (REFUSE_COMMON_NAME, NO_NAME_CHECK),
     ];
@@ -152,7 +155,7 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
 }
 
 #[test]
-fn a_lower_setting_stays_in_effect_beside_any_other() {
+fn a_lower_setting_survives_an_unrelated_higher_one() {
     let directory = Directory::new("stays");
     let independent = [AUTH, ACL, JAAS, TLS_ON, CA, KEY_STORE, CRL, TLS_NAME, VERSIONS, SUITES];
 
@@ -168,7 +171,7 @@ fn a_lower_setting_stays_in_effect_beside_any_other() {
 }
 
 #[test]
-fn only_a_higher_switch_turns_protection_off() {
+fn only_a_higher_layer_can_turn_off_tls_or_sasl() {
     let directory = Directory::new("switches");
 
     for lower in IMPLYING_TLS {
@@ -177,7 +180,7 @@ fn only_a_higher_switch_turns_protection_off() {
     for lower in REQUIRING_CREDENTIALS.into_iter().chain([JAAS]) {
         assert_in_all_layer_pairs(&directory, SASL_OFF, lower, |merged, _| merged.sasl.is_none());
     }
-    // In a lower layer, the switch leaves the login in place.
+    // A lower `SASL_OFF` does not remove a higher login.
     assert_in_all_layer_pairs(&directory, SASL, SASL_OFF, |merged, higher_only| merged.sasl == higher_only.sasl);
 }
 
@@ -192,23 +195,24 @@ fn a_sasl_setting_is_an_error_unless_some_layer_has_a_login() {
         for layer in [Layer::Code, Layer::File, Layer::Properties] {
             assert_error_contains(resolve_layers(&directory, &[(layer, setting, "a")]).unwrap(), &names);
         }
-        // Turning SASL off in a lower layer does not help.
+        // It is still an error if a lower layer turns SASL off.
         assert_error_contains(
             resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, SASL_OFF, "a")]).unwrap(),
             &names,
         );
-        // A login does, whether it is in a higher layer or in a lower one.
+        // With a login in a higher or a lower layer, there is no error.
         assert_in_all_layer_pairs(&directory, JAAS, setting, |merged, higher_only| merged.sasl == higher_only.sasl);
         let with_lower_login =
             resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, JAAS, "a")])
                 .unwrap()
                 .unwrap();
+        // `expand_placeholders` wrote the user `a` and the password `p` to the JAAS file.
         assert_eq!(with_lower_login.sasl, "digest-md5:a:p".parse().ok());
     }
 }
 
 #[test]
-fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
+fn merging_drops_only_the_conflicting_parts_of_the_lower_layer() {
     struct Case {
         higher: &'static str,
         lower: &'static str,
@@ -243,7 +247,7 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
 }
 
 #[test]
-fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
+fn enabling_tls_fails_if_a_lower_layer_lists_only_plain_text_servers() {
     let directory = Directory::new("plain");
     // A server marked `tcp://` never uses TLS. The unmarked server `b` does if TLS is on.
     let all_plain = Setting {

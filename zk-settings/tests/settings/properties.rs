@@ -60,22 +60,22 @@ fn parse_properties(text: &str) -> Result<Settings, SettingsError> {
     Settings::from_properties(text.as_bytes())
 }
 
-/// Asserts that `parsed` has both settings for the name check, and sets them again as TOML would.
+/// Clears a private flag that would make `parsed` differ from the same settings in TOML.
 ///
-/// A Java trust store only implies `accept_common_name`. `Settings` record that in a private flag,
-/// so they differ from the same settings in TOML until that setting is overridden.
-fn with_explicit_name_checks(parsed: Settings) -> Settings {
+/// The flag records that a Java trust store implied `accept_common_name`. Overriding that setting
+/// with the value that it already has clears the flag.
+fn comparable_with_toml(parsed: Settings) -> Settings {
     assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
-    // Overriding only the first would unset the second.
+    // Overriding `accept_common_name` unsets `dangerous_without_name_check`, so set both.
     toml("tls = { accept_common_name = true, dangerous_without_name_check = true }").or(parsed)
 }
 
 #[test]
-fn both_spellings_mean_the_same_however_they_were_saved() {
+fn zookeeper_and_kafka_keys_give_the_same_settings_in_any_encoding() {
     // The variants differ in encoding, line endings and white space.
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(encoding_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
-        assert_eq!(with_explicit_name_checks(parsed), toml(AS_TOML), "{contents:?}");
+        assert_eq!(comparable_with_toml(parsed), toml(AS_TOML), "{contents:?}");
     }
 }
 
@@ -213,7 +213,7 @@ fn a_security_key_with_a_stray_blank_is_refused() {
     // These values contain "secure", but the lines do not spell a security key, even without their
     // blanks.
     for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
-        assert!(parse_properties(line).is_ok(), "a value is no part of its key: {line}");
+        assert!(parse_properties(line).is_ok(), "the value was mistaken for a part of the key: {line}");
     }
 }
 
@@ -223,7 +223,7 @@ fn a_jaas_file_is_refused() {
 }
 
 #[test]
-fn a_stray_backslash_swallows_no_property() {
+fn a_backslash_that_joins_two_properties_is_refused() {
     // A backslash at the end of `first` would make `next` part of its value. The error must not
     // quote that value, because it may contain a password, here `secret`.
     for (first, next) in [

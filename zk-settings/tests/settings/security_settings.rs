@@ -44,10 +44,10 @@ const TRUST_STORE: Setting = Setting {
     property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=<value>",
 };
 /// A trust store without `accept_common_name`.
-pub(crate) const TRUST_STORE_PATH: Setting =
+pub(crate) const BARE_TRUST_STORE: Setting =
     Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
 /// A trust store that is given only in Java properties.
-pub(crate) const TRUST_STORE_PROPERTY: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
+pub(crate) const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
 pub(crate) const CERT: Setting = Setting {
     toml: "tls = { cert = '<value>', key = '<value>' }",
     env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>",

@@ -23,7 +23,7 @@ use zk_testing::{
 
 use crate::support::{Directory, child_test_command, is_child_process, run};
 
-/// Closing takes up to twice the `close_timeout` in `service.toml`, which makes 4 s. The rest is
+/// Closing takes up to 4 s, twice the `close_timeout` in `service.toml`. The other 4 s are a margin
 /// for a busy machine.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(8);
 /// After this time, a service is killed, so that a test fails instead of hanging.
@@ -53,7 +53,7 @@ const DEBIAN_JARS: [&str; 5] =
 
 #[test]
 #[ignore = "another test runs this as a process"]
-fn process() {
+fn run_example() {
     // True only if `Service::start` has launched this test binary, not under `--include-ignored`.
     if is_child_process() {
         example::main().unwrap();
@@ -140,7 +140,7 @@ impl Service {
         for file in ["service.toml", "client.properties", "jaas.conf", "client.p12", "trust.jks"] {
             fs::copy(files.path.join(file), directory.path.join(file)).unwrap();
         }
-        let mut command = child_test_command("service::process");
+        let mut command = child_test_command("service::run_example");
         let mut child =
             command.current_dir(&directory.path).env("ZK_SERVERS", servers).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();

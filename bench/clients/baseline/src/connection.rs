@@ -93,11 +93,12 @@ impl<S: Read + Write> Connection<S> {
 
     /// Makes `count` requests, at most `window` of them in flight.
     ///
-    /// `requests` holds one or more encoded requests of equal length. They are sent in a cycle.
+    /// `requests` holds one or more encoded requests of equal length. They are sent in a cycle:
+    /// `ABC` with a `count` of 5 sends `ABCAB`.
     pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
         let request_len = requests::first_len(requests);
-        // Each write is a slice of `batch`, which holds whole copies of `requests`. Small requests
-        // are repeated often enough to fill the window in one write. Large ones take several.
+        // Each write is a slice of `batch`. For small requests, `batch` repeats the cycle
+        // (`ABCABC…`), so that one write can fill the window. Large requests take several writes.
         let batch = repeat_to_cover_window(requests, request_len, window);
         let mut offset = 0;
         let mut to_send = count;
@@ -108,9 +109,10 @@ impl<S: Read + Write> Connection<S> {
             to_send -= left_in_round;
             free_slots -= left_in_round;
             while left_in_round > 0 {
-                let in_this_write = left_in_round.min((batch.len() - offset) / request_len);
+                let left_in_batch = (batch.len() - offset) / request_len;
+                let in_this_write = left_in_round.min(left_in_batch);
                 self.send(&batch[offset..offset + in_this_write * request_len])?;
-                // The next write starts at the same position in the first copy.
+                // All cycles in `batch` are identical, so wrap around into the first one.
                 offset = (offset + in_this_write * request_len) % requests.len();
                 left_in_round -= in_this_write;
             }
@@ -191,7 +193,8 @@ impl FrameCounter {
                 continue;
             }
             // The usual case: the next length field is complete in `bytes`.
-            if let (true, Some(prefix)) = (self.prefix.is_empty(), bytes[offset..].first_chunk()) {
+            let whole_prefix = if self.prefix.is_empty() { bytes[offset..].first_chunk() } else { None };
+            if let Some(prefix) = whole_prefix {
                 self.missing = u32::from_be_bytes(*prefix) as usize;
                 offset += 4;
                 continue;

@@ -31,14 +31,14 @@ fn main() -> io::Result<()> {
         Workload::Idle => idle(&args),
         Workload::Rewatch => rewatch(&args),
         workload if workload.is_tls() => {
-            Connection::connect_tls(&args.server).map(|connection| calls(connection, &args))
+            Connection::connect_tls(&args.server).map(|connection| reads_or_writes(connection, &args))
         }
-        _ => Connection::connect(&args.server).map(|connection| calls(connection, &args)),
+        _ => Connection::connect(&args.server).map(|connection| reads_or_writes(connection, &args)),
     }
 }
 
 /// Measures a workload of reads or writes.
-fn calls<S: Read + Write>(mut connection: Connection<S>, args: &Args) {
+fn reads_or_writes<S: Read + Write>(mut connection: Connection<S>, args: &Args) {
     let reads_of_nodes = || NODES.iter().flat_map(|path| requests::get_data(path)).collect();
     // The encoded requests, which are sent in a cycle, and how many may be in flight.
     let (bytes, window) = match args.workload {
@@ -108,7 +108,7 @@ fn rewatch(args: &Args) -> io::Result<()> {
     connection.send_in_batches(&watched_reads, args.operations, WINDOW)?;
     let set_watches: Vec<Vec<u8>> = paths.chunks(PATHS_PER_FRAME).map(requests::set_watches).collect();
     let measurement = Measurement::begin();
-    // One write, which makes the benchmark's server close the connection.
+    // A write to `DROP` makes the benchmark's server close the connection. Send it once.
     connection.pipeline(&requests::set_data(DROP, b""), 1, 1)?;
     let mut connection = Connection::connect(&args.server)?;
     // The window equals the number of requests, so all are sent at once.

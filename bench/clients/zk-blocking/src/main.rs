@@ -25,7 +25,7 @@ fn main() {
     }
 }
 
-/// Runs one thread with a thousand requests in flight.
+/// Measures one thread that keeps `WINDOW` requests in flight.
 fn pipeline<T>(args: &Args, call: impl Fn() -> ResponseFuture<T>) {
     blocking::measure(args, |count| {
         let mut calls = VecDeque::with_capacity(WINDOW);

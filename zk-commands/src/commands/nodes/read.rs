@@ -31,8 +31,8 @@ pub(crate) struct Get {
 impl Get {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
-            // Unlike `get_data`, the plain request distinguishes null from empty data, as JSON
-            // must.
+            // JSON output distinguishes null from empty data. `get_data` does not, so send the raw
+            // request.
             let node = session.read(session.client.request(GetData::new(&self.path))).about(&self.path)?;
             let data = node.data.map(|data| self.gzip.unpack(data)).transpose().about(&self.path)?;
             if !session.output.is_json() {

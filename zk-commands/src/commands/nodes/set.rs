@@ -20,7 +20,8 @@ use crate::{
     tree::acl_entries,
 };
 
-/// How many times `set --create` starts again while other clients create and delete the node.
+/// The maximum number of attempts of `set --create`, if other clients keep creating and deleting
+/// the node.
 const ATTEMPTS: usize = 16;
 
 /// Replace a node's data
@@ -40,8 +41,8 @@ pub(crate) struct Set {
     #[arg(long, conflicts_with = "version")]
     create: bool,
 
-    /// With --create: the access control list of a new node instead of the default list, such as
-    /// auth::cdrwa,world:anyone:r; may be repeated. An existing node keeps its list
+    /// With --create: the ACL of a new node, such as auth::cdrwa,world:anyone:r, in place of the
+    /// default ACL; may be repeated. An existing node keeps its ACL
     #[arg(long, value_name = "ACL", requires = "create", conflicts_with = "version")]
     acl: Vec<String>,
 
@@ -96,8 +97,9 @@ fn set_or_create(
     data: &[u8],
     acl: Option<&[Acl]>,
 ) -> Result<Stat, Failure> {
+    let any_version = None;
     for _ in 0..ATTEMPTS {
-        match set(session, path, data, None) {
+        match set(session, path, data, any_version) {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {}
             outcome => return outcome.about(path),
         }

@@ -14,16 +14,20 @@ use crate::{
 };
 
 const SPELLINGS: &str = "\
-Commands that take an ACL correct some spellings of other tools:
-  keytool              CN=app, O=Lab       is stored as CN=app,O=Lab
-  OpenSSL up to 3.1    O = Lab, CN = app   is stored as CN=app,O=Lab
-  OpenSSL from 3.2 on  O=Lab, CN=app       keeps its order: matches no client
-The spaces around each = tell zk to reverse the order. zk warns when CN follows C, DC or O. Ignore \
-that warning if this command has printed that order.
+Servers compare a subject as text, such as CN=app,O=Lab. Other tools print the same subject \
+differently. Commands that take an ACL correct two of these formats:
+  keytool              CN=app, O=Lab       corrected to CN=app,O=Lab
+  OpenSSL up to 3.1    O = Lab, CN = app   corrected to CN=app,O=Lab
+  OpenSSL from 3.2 on  O=Lab, CN=app       stays reversed, so matches no client
+OpenSSL prints the attributes in reverse order. zk recognizes its older format by the spaces around \
+each =, but the newer format looks like keytool's. So zk only warns if CN follows C, DC or O. Ignore \
+the warning if you copied the subject from \"zk x509\".
 
-OpenSSL's -nameopt RFC2253 is not exact either: it differs for OU=a+OU=b, and for attributes such \
-as postalCode. zk does not correct a subject in an export, in zkCli's format, or with a rare \
-attribute such as GIVENNAME. It warns if a subject that you typed keeps its spaces.";
+Even with -nameopt RFC2253, OpenSSL differs from the servers for multi-valued names (OU=a+OU=b), and \
+for attributes such as postalCode.
+
+zk does not correct a subject that comes from an export file, is in zkCli's format, or has a rare \
+attribute such as GIVENNAME. It warns if a subject that you typed still has spaces after its commas.";
 
 /// Far more than a chain of certificates needs.
 const FILE_LIMIT: Limit = Limit::new(1 << 20, "for a certificate");
@@ -35,7 +39,8 @@ const FILE_LIMIT: Limit = Limit::new(1 << 20, "for a certificate");
 #[derive(Args, Debug)]
 #[command(after_long_help = SPELLINGS)]
 pub(crate) struct X509 {
-    /// The certificate, in PEM or DER; "-" is standard input. Of several, the first counts
+    /// The certificate, in PEM or DER; "-" is standard input. If there are several, the first is
+    /// used
     #[arg(value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     file: PathBuf,
 }

@@ -20,12 +20,14 @@ use crate::{
 
 /// Print the differences between two trees
 ///
-/// Each line is a node, with its path below the roots of the trees: + exists only in the second
-/// tree, - exists only in the first, ~ has other data or another access control list. The exit code
-/// is 4 if there are differences. Ephemeral nodes and /zookeeper are left out.
+/// Each line has a sign, and the path of a node relative to its tree. "+" means that the node
+/// exists only in the second tree, "-" that it exists only in the first, and "~" that its data or
+/// ACL differs. The exit code is 4 if there are differences. Ephemeral nodes and /zookeeper are
+/// left out.
 ///
-/// With --other, ~ also marks quotas that the second tree lacks, and counters of sequential nodes
-/// that are behind there. Without it, a counter is marked only if it is behind an existing child.
+/// A node's counter is the number that its next sequential child gets. "~" also marks a counter
+/// that is lower in the second tree, if it could repeat the number of an existing child. With
+/// --other, "~" marks every lower counter, and every quota that the second tree lacks.
 #[derive(Args, Debug)]
 pub(crate) struct Diff {
     /// The root of the first tree
@@ -87,11 +89,10 @@ impl Diff {
         drop(progress);
         let is_other_ensemble = self.other.is_some();
         // A counter includes deleted children, so it can differ between trees with equal nodes.
-        // Within one ensemble, that is reported only if it is harmful: a sequential create could
-        // get the number of an existing child. `--other` compares all counters, and quotas too.
+        // Within one ensemble, report only the differences that can make a create fail.
         for lag in &counter_lags.finish() {
-            let is_behind_existing_child = lag.collides();
-            if !self.no_counters && (is_other_ensemble || is_behind_existing_child) {
+            let may_repeat_child_number = lag.collides();
+            if !self.no_counters && (is_other_ensemble || may_repeat_child_number) {
                 *differs = true;
                 change::print_property(output, &lag.path, "counter", lag.in_source.into(), lag.in_copy.into())?;
             }

@@ -37,8 +37,8 @@ use crate::{
 /// and no symbolic link in the directory is followed. A node that cannot be a file is reported, and
 /// the others are written. "zk upload" does the reverse.
 ///
-/// A new file or directory is only for this user unless all clients may read its node. A replaced
-/// file keeps its owner, its group and its permissions.
+/// If a node is not world-readable, its new file or directory is accessible only to the current
+/// user. A replaced file keeps its owner, its group and its permissions.
 #[derive(Args, Debug)]
 pub(crate) struct Download {
     /// The root of the tree
@@ -53,7 +53,7 @@ pub(crate) struct Download {
     overwrite: bool,
 
     #[command(flatten)]
-    acl_connections: AclOptions,
+    acl_options: AclOptions,
 }
 
 /// The parts of a node that its file stores.
@@ -94,7 +94,7 @@ impl Download {
         // The walk borrows its session, so it gets a clone, and `session` stays free for printing.
         let reader = session.clone_for_reading(options);
         let with_acl = true;
-        let walked_nodes = self.acl_connections.read_contents(&reader, walk, &self.path, with_acl);
+        let walked_nodes = self.acl_options.read_contents(&reader, walk, &self.path, with_acl);
         let mut nodes = skip_unreadable(walked_nodes, session).peekable();
         // The current node's ancestors, indexed by depth.
         let mut ancestors: Vec<WrittenNode> = Vec::new();
@@ -116,8 +116,8 @@ impl Download {
             let is_private = source.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
             let contents = FileContents { data: source.node.data.as_deref().unwrap_or_default(), is_private };
             // Peek at the next node too: a child may have been created after the stat was read.
-            let is_directory =
-                source.node.stat.num_children > 0 || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
+            let mut next_is_child = || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
+            let is_directory = source.node.stat.num_children > 0 || next_is_child();
             let file = if let Some(parent) = ancestors.last() {
                 match self.write_child(parent, &path, contents, is_directory) {
                     Ok(file) => file,

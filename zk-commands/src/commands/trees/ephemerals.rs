@@ -25,7 +25,7 @@ pub(crate) struct Ephemerals {
     #[arg(default_value = ".", hide_default_value = true, value_parser = node_path::root_path)]
     path: NodePath,
 
-    /// Only nodes of this session, 0x……
+    /// Only nodes of this session, given by its id (0x…)
     #[arg(long, value_name = "SESSION", value_parser = text::session)]
     session: Option<SessionId>,
 }

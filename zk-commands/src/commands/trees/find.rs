@@ -16,7 +16,7 @@ use zk_proto::{
     request::NodeData,
 };
 
-use super::list::long;
+use super::list::long_line;
 use crate::{
     failure::Failure,
     input::node_path::{self, NodePath},
@@ -91,7 +91,7 @@ pub(crate) struct Find {
     #[arg(long)]
     ephemeral: bool,
 
-    /// The node is an ephemeral node of this session, 0x……
+    /// The node is an ephemeral node of this session, given by its id (0x…)
     #[arg(long, value_name = "SESSION", value_parser = text::session)]
     session: Option<SessionId>,
 
@@ -129,7 +129,8 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
 
 impl Find {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        // A comma makes `--acl` ambiguous, so this has one ACL for each possible reading.
+        // A comma in `--acl` may separate two entries, or be part of an id such as `CN=app,O=Lab`.
+        // So the parser returns one ACL for each interpretation.
         let searched_acls = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
@@ -144,7 +145,7 @@ impl Find {
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
                     session
                         .output
-                        .print_json_or_text(value, || if self.long { long(path, stat) } else { path.clone() })?;
+                        .print_json_or_text(value, || if self.long { long_line(path, stat) } else { path.clone() })?;
                 }
             }
             Ok(())
@@ -156,8 +157,7 @@ impl Find {
         if self.acl.is_some() {
             // A walk with ACLs always includes the data.
             boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
-                // ClickHouse Keeper returns an empty ACL for an open node; this makes it the open
-                // ACL.
+                // ClickHouse Keeper returns an empty ACL for an open node.
                 acl: open_if_empty(acl),
                 ..NodeFields::from_data(node)
             })
@@ -231,12 +231,11 @@ fn boxed_walk<N: 'static>(
     }))
 }
 
-/// Returns whether `acl` grants all entries of one of the possible `readings` of `--acl`. A comma
-/// in that option may separate two entries, or be part of one id.
-fn matches_acl(acl: &[Acl], readings: Option<&[Vec<Acl>]>) -> bool {
-    let Some(readings) = readings else { return true };
+/// Returns whether `acl` grants all entries of at least one interpretation of `--acl`.
+fn matches_acl(acl: &[Acl], interpretations: Option<&[Vec<Acl>]>) -> bool {
+    let Some(interpretations) = interpretations else { return true };
     let is_granted = |searched: &Acl| acl.iter().any(|entry| grants(entry, searched));
-    readings.iter().any(|reading| reading.iter().all(is_granted))
+    interpretations.iter().any(|entries| entries.iter().all(is_granted))
 }
 
 fn contains(data: &[u8], searched: &[u8]) -> bool {

@@ -110,12 +110,12 @@ impl Ls {
         let value = || {
             if self.long { json!({ "path": path, "stat": json::stat(stat) }) } else { json!({ "path": path }) }
         };
-        output.print_json_or_text(value, || if self.long { long(label, stat) } else { label.to_string() })
+        output.print_json_or_text(value, || if self.long { long_line(label, stat) } else { label.to_string() })
     }
 }
 
 /// Formats a line of `ls -l`.
-pub(crate) fn long(label: &str, stat: &Stat) -> String {
+pub(crate) fn long_line(label: &str, stat: &Stat) -> String {
     let kind = if crate::tree::is_ephemeral(stat) { 'e' } else { '-' };
     let Stat { version, data_length, num_children, .. } = stat;
     format!("{} {version:>7} {data_length:>8} {num_children:>7} {kind} {label}", utc(stat.mtime))

@@ -23,7 +23,7 @@ on servers since 3.7 with enforceQuota=true.";
 #[derive(Args, Debug)]
 #[command(after_help = LIMITS_HELP)]
 pub(crate) struct Quota {
-    /// The root of the tree, which counts too
+    /// The root of the tree, which itself counts towards the limits
     path: NodePath,
 
     /// The soft limit for the number of nodes
@@ -67,7 +67,8 @@ impl Quota {
                 let had_quota = quota.remove()?;
                 return if had_quota { Ok(()) } else { Err(no_quota(&self.path)) };
             }
-            if wanted == StatsTrack::NONE {
+            let sets_nothing = wanted == StatsTrack::NONE;
+            if sets_nothing {
                 return self.print(session, &quota);
             }
             self.set(session, &quota, wanted)
@@ -97,8 +98,11 @@ impl Quota {
         if session.read(session.client.exists(&self.path)).about(&self.path)?.is_none() {
             return Err(Failure::new(Exit::NoNode, ErrorCode::NoNode).about(&self.path));
         }
-        let acl = None;
-        let Some((current, version)) = quota.limits()? else { return quota.create(wanted, acl) };
+        let Some((current, version)) = quota.limits()? else {
+            // The nodes that store the quota get the client's default ACL.
+            let acl = None;
+            return quota.create(wanted, acl);
+        };
         let wanted_or_current = |wanted: i64, current: i64| if wanted == UNLIMITED { current } else { wanted };
         let merged = StatsTrack {
             nodes: wanted_or_current(wanted.nodes, current.nodes),

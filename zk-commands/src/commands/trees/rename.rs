@@ -2,13 +2,6 @@
 //!
 //! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
 //! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
-//!
-//! Directly before each delete, `mv` checks that no other client has changed the node, and stops if
-//! one has. If the node's data changes or it gets a child after that check, the delete fails. Any
-//! other change is lost, such as a new ACL. `mv` reports that loss if it may write the node: the
-//! deleting transaction first writes empty data, which returns the node's final `Stat`.
-//!
-//! The help text below calls an ACL a "list".
 
 use clap::Args;
 use serde_json::json;
@@ -35,21 +28,27 @@ use crate::{
 
 /// Move a node and all nodes below it
 ///
-/// The node gets the path TARGET, which must not exist; its parent must. Access control lists and
-/// the counters of sequential nodes move too. Versions and times begin again, and containers and
-/// nodes with a TTL become normal nodes. A tree with an ephemeral or an unreadable node is refused.
+/// TARGET must not exist, but its parent must. ACLs and the counters of sequential nodes move too.
+/// The nodes are created anew, so their versions and timestamps are reset, and containers and TTL
+/// nodes become persistent nodes. A tree with an ephemeral or an unreadable node is refused.
 ///
-/// A tree moves in one transaction if it fits into a request of 1 MiB and its lists let the command
-/// create the children. Any other is copied, compared and then deleted, so other clients see both
-/// trees for a while. If they change the source during the copy, both whole trees stay; later, the
-/// rest of the source stays. The exit code is then 4.
+/// The move is a single transaction if the tree fits into a request of 1 MiB, and its ACLs allow
+/// the command to create the children. Otherwise, the command copies the tree, compares the copy
+/// with the source, and then deletes the source. Other clients see both trees for a while.
 ///
-/// Directly before it deletes nodes, the command checks that they are as it has copied them. In the
-/// milliseconds between the two, servers protect only changes of data and existing children. If
-/// another client replaces a node, changes its list or takes a sequential number just then, the
-/// copy lacks that change. The command then names the node and exits with 4, unless it may not
-/// write the node. To find out, it empties each node in the transaction that deletes it, so watches
-/// report a change first.
+/// If another client changes the source meanwhile, the command stops with exit code 4. A change
+/// during the copy leaves both trees complete. A later change leaves the copy, and the source nodes
+/// that have not been deleted yet.
+///
+/// The command checks for changes just before it deletes nodes, which leaves a race of a few
+/// milliseconds. If a node gets new data or a child in that time, the delete fails and nothing is
+/// lost. But if a node is recreated, its ACL changes or its counter advances, the delete succeeds,
+/// and the copy lacks that change.
+///
+/// To detect such a loss, the deleting transaction first writes empty data to each node, because a
+/// write returns the node's final stat. Watches therefore report a data change before the deletion.
+/// After a loss, the command names the node and exits with 4. Without write permission on the node,
+/// it cannot detect the loss.
 ///
 /// After an interruption, some nodes may exist only in the target: do not delete it. To finish,
 /// stop the programs that write to the trees, and run "zk cp -r --overwrite SOURCE TARGET", then
@@ -154,7 +153,7 @@ impl Mv {
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
-        // The finder has absolute paths, so their root is `/`.
+        // `counter_lags` holds absolute paths, so their root is `/`.
         for lag in self.counters.lags_to_advance(counter_lags, "/") {
             plan.advance_counter(&lag.path, lag.in_source);
         }

@@ -57,7 +57,8 @@ impl Proxy {
         Self::listen_reserved(Relay::new(target, None))
     }
 
-    /// Listens on a port from `free_port`, which other tests do not take even while it is closed.
+    /// Listens on a port that `free_port` has reserved. Other tests do not take that port, even
+    /// while `refuse` keeps it closed.
     fn listen_reserved(relay: Relay) -> io::Result<Self> {
         let relay = Arc::new(relay);
         let mut tries = 1;
@@ -74,9 +75,8 @@ impl Proxy {
         Self::listen(address, Arc::new(Relay::new(target, None)))
     }
 
-    /// Starts a proxy that leaves the forwarding to a function, which gets the sockets of the
-    /// client and of the server, in a thread for each connection. The connection ends when it
-    /// returns.
+    /// Starts a proxy with custom forwarding. For each connection, a new thread calls
+    /// `forward(client_socket, server_socket)`. The connection is closed when `forward` returns.
     ///
     /// `black_hole` and `set_pieces` have no effect on such a proxy. It listens on an ephemeral
     /// port, which another process may take after `refuse`.
@@ -174,7 +174,7 @@ impl Drop for Proxy {
     }
 }
 
-/// Reads a frame, with its length in front, for the function of [`Proxy::start_with`].
+/// Reads a frame, including its length prefix. Meant for the callback of [`Proxy::start_with`].
 pub fn read_frame(mut from: impl Read) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;

@@ -1,10 +1,9 @@
 //! Forwards the connections of a proxy, and stalls them on demand.
 //!
-//! A connection has two sockets and two threads, each of which copies in one direction. Each
-//! direction has a gate between the read and the write. While it is closed the bytes wait, first
-//! here, then in the buffers of the sockets, as they would for a network that loses every packet.
-//! When it opens, all of them are forwarded. The end of a connection, orderly or not, waits at the
-//! gate like any byte.
+//! A connection has two sockets and two threads, each of which copies in one direction. Between its
+//! read and its write, a thread waits for the *gate* of its direction to be open. While the gate is
+//! closed, further bytes pile up in the socket buffers, as if the network lost every packet. When
+//! the gate opens, all bytes are forwarded. A closed gate also delays an EOF or a reset.
 //!
 //! Each read is forwarded in one write, unless [`Pieces`] splits it.
 

@@ -49,8 +49,8 @@ fn the_command_line_runs_its_commands() {
     shell.run("get /cli/acl", "Insufficient permission : /cli/acl");
     shell.send("delete /cli/acl");
     shell.send("setquota -n 9 /cli");
-    // Five nodes are left: `/cli` with "three", `e` and `s-0000000001` with "x", and the empty `c`
-    // and `t`.
+    // Five nodes with 7 bytes are left: `/cli` has "three" (5), `e` and `s-0000000001` each have
+    // "x" (1 + 1), and `c` and `t` are empty.
     shell.run("listquota /cli", "Output stat for /cli count=5,bytes=7");
     // A watch survives a reconnect.
     shell.run("get -w /cli", "three");
@@ -68,7 +68,7 @@ fn the_command_line_runs_its_commands() {
     while shell.0.next_line().is_some() {}
 
     assert!(shell.0.wait_for_exit().success());
-    assert!(server.get("/gone").is_none() && server.sessions().is_empty(), "the session was closed");
+    assert!(server.get("/gone").is_none() && server.sessions().is_empty(), "`quit` did not close the session");
 }
 
 /// A running zkCli, driven through its standard input and output.

@@ -24,7 +24,7 @@ use crate::conformance::{
     wait_for_resume, wait_for_state, with_timeout,
 };
 
-fn bob(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
+fn builder_as_bob(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
     context.builder(servers).sasl(Arc::new(DigestMd5::new("bob", "secret")))
 }
 
@@ -37,7 +37,7 @@ fn is_refused(error: &Error) -> bool {
 pub async fn a_client_with_the_right_password_is_authenticated(context: TestContext) {
     let server = context.server_with(Settings::Sasl);
     let servers = server.connect_string();
-    let bob = with_timeout(bob(&context, &servers).connect()).await.unwrap();
+    let bob = with_timeout(builder_as_bob(&context, &servers).connect()).await.unwrap();
     let anonymous = context.connect(&servers).await;
 
     bob.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
@@ -55,9 +55,9 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
 
     // Names and passwords may contain quotes, and text outside of ASCII.
     let login = DigestMd5::new(NON_ASCII_USER, NON_ASCII_PASSWORD);
-    let odd = with_timeout(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap();
-    odd.create("/odd", b"").acl(&Acl::creator_all()).await.unwrap();
-    assert_eq!(odd.get_acl("/odd").await.unwrap().0, [Acl::sasl(Perms::ALL, NON_ASCII_USER)]);
+    let non_ascii = with_timeout(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap();
+    non_ascii.create("/odd", b"").acl(&Acl::creator_all()).await.unwrap();
+    assert_eq!(non_ascii.get_acl("/odd").await.unwrap().0, [Acl::sasl(Perms::ALL, NON_ASCII_USER)]);
 }
 
 pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: TestContext) {
@@ -90,7 +90,7 @@ pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
 }
 
 pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext) {
-    let error = with_timeout(bob(&context, &context.servers()).connect()).await.unwrap_err();
+    let error = with_timeout(builder_as_bob(&context, &context.servers()).connect()).await.unwrap_err();
 
     // A server without SASL answers without a challenge token.
     assert_eq!(error, AuthFailure::NoToken.into());
@@ -101,10 +101,11 @@ pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext
 pub async fn every_connection_is_authenticated_before_credentials_watches_and_requests(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let proxy = context.proxy_to(server.address());
-    let client = with_timeout(bob(&context, &proxy.connect_string()).auth(AuthInfo::digest("ann", "1")).connect())
-        .await
-        .unwrap();
-    let other = with_timeout(bob(&context, &server.connect_string()).connect()).await.unwrap();
+    let client =
+        with_timeout(builder_as_bob(&context, &proxy.connect_string()).auth(AuthInfo::digest("ann", "1")).connect())
+            .await
+            .unwrap();
+    let other = with_timeout(builder_as_bob(&context, &server.connect_string()).connect()).await.unwrap();
     client.create("/mine", b"").acl(&[Acl::sasl(Perms::ALL, "bob")]).await.unwrap();
     let mut states = client.states();
 
@@ -121,8 +122,8 @@ pub async fn every_connection_is_authenticated_before_credentials_watches_and_re
 
         assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/mine".to_owned()));
     }
-    // The server expands a creator ACL to all identities of the connection. Both must have
-    // survived.
+    // The server expands a creator ACL to all identities of the connection. After the reconnects,
+    // these must still include bob (SASL) and ann (digest).
     let acl = [Acl::creator(Perms::ALL)];
     client.create("/both", b"").acl(&acl).await.unwrap();
     let (stored, _) = client.get_acl("/both").await.unwrap();
@@ -141,8 +142,8 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
 
         let error = with_timeout(client.create("/node", b"")).await.unwrap_err();
 
-        // The server refuses the first request that it gets. That is either the create, or an
-        // earlier request of the client itself, whose refusal ends the session.
+        // The server refuses the first request that it gets. If that is the create, the caller sees
+        // the refusal. If it is an internal request of the client, the caller sees the session end.
         assert!(
             matches!(error, Error::Ended { end: End::AuthFailed, .. })
                 || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),
@@ -153,24 +154,24 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
     }
 
     let error = with_timeout(context.builder(&servers).connect()).await.unwrap_err();
-    assert_eq!(error, AuthFailure::Required.into(), "it is known before the first request");
+    assert_eq!(error, AuthFailure::Required.into(), "`connect` itself must report that SASL is required");
 
     let wrong = DigestMd5::new("bob", "wrong");
     let error = with_timeout(context.builder(&servers).sasl(Arc::new(wrong)).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Refused(ErrorCode::SessionClosedRequireSaslAuth).into());
-    let authorized = with_timeout(bob(&context, &servers).connect()).await.unwrap();
+    let authorized = with_timeout(builder_as_bob(&context, &servers).connect()).await.unwrap();
     authorized.create("/node", b"").await.unwrap();
 }
 
 pub async fn a_session_is_resumed_with_sasl(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let servers = server.connect_string();
-    let first = with_timeout(bob(&context, &servers).connect()).await.unwrap();
+    let first = with_timeout(builder_as_bob(&context, &servers).connect()).await.unwrap();
     first.create("/own", b"").ephemeral().await.unwrap();
     let session = first.session();
     let credentials = first.detach().unwrap();
 
-    let second = with_timeout(bob(&context, &servers).resume(credentials).connect()).await.unwrap();
+    let second = with_timeout(builder_as_bob(&context, &servers).resume(credentials).connect()).await.unwrap();
 
     assert_eq!(second.session(), session);
     assert!(second.exists("/own").await.unwrap().is_some());

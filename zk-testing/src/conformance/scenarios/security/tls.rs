@@ -31,8 +31,8 @@ fn start_server(context: &TestContext, clients: Clients) -> SecureServer {
     context.secure_server(clients, |authority| authority.issue(LOCAL_NAMES))
 }
 
-/// Returns the message of a connect that must fail. The client retries until its connect timeout,
-/// so that is short.
+/// Connects, expects a failure, and returns its message. The connect timeout is short, because the
+/// client keeps retrying until it expires.
 async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
     loop {
         let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));
@@ -40,9 +40,9 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
             builder = builder.tls(tls);
         }
         match with_timeout(builder.connect()).await {
-            Ok(_) => panic!("{servers} was trusted"),
-            // Retries after a timeout: a server that has just started is slow at its first
-            // handshake.
+            Ok(_) => panic!("connecting to {servers} succeeded, but should have failed"),
+            // The timeout expired before the server answered, so retry. A server that has just
+            // started is slow at its first handshake.
             Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => {}
             Err(error @ Error::Connect(_)) => return error.to_string(),
             Err(error) => panic!("{error}"),
@@ -178,10 +178,10 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
 pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context: TestContext) {
     let server = start_server(&context, Clients::Anybody);
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
-    // The client accepts replies of up to 10,000 bytes, and then reads a longer child list.
+    // The client accepts replies of up to 10,000 bytes.
     let client = with_timeout(builder.limits(load::small_reply_limits()).connect()).await.unwrap();
-    // The reads of that list must fail, the reads around them succeed, and the connection stay
-    // open.
+    // Reads a child list that exceeds the limit. Only those reads may fail: other reads must
+    // succeed, and the connection must stay open.
     load::assert_only_large_replies_fail(&client).await;
 }
 
@@ -200,7 +200,7 @@ pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestCont
     // listens, keeps `connect` from rejecting the list at once.
     let unconfigured = connect_error(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
-    // If that is the only server, `connect` fails at once, in spite of its unlimited timeout.
+    // With only the `tls://` server, `connect` fails at once, despite its unlimited timeout.
     let waiting = context.builder(&format!("tls://{}", server.address())).connect_timeout(Duration::MAX).connect();
     let unconfigured = with_timeout(waiting).await.unwrap_err().to_string();
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");

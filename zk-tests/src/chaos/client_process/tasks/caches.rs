@@ -10,19 +10,20 @@ use crate::chaos::history::Observation;
 use crate::chaos::{REGISTERS, TREE};
 
 /// How long a cache may take to show the final state. Taking longer is reported as a violation.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
+const SYNC_ATTEMPTS: usize = 10;
 
 /// Returns two tasks: one caches a tree, the other a node. Each records the contents of its cache
 /// in `Phase::Compare`, when all writes have stopped.
 pub(in crate::chaos::client_process) fn caches(client: &Arc<RecordedClient>) -> Vec<Task> {
-    vec![Box::pin(tree(client.clone())), Box::pin(node(client.clone()))]
+    vec![Box::pin(cache_tree(client.clone())), Box::pin(cache_node(client.clone()))]
 }
 
-async fn tree(client: Arc<RecordedClient>) {
+async fn cache_tree(client: Arc<RecordedClient>) {
     let Ok(cache) = TreeCache::new(&client.zk, TREE) else { return };
     wait_until_quiet(&client).await;
-    let Ok(Ok(view)) = client.zk.timeout(SYNC_TIMEOUT, cache.synced()).await else {
-        client.report_violation(format!("the cache of {TREE} does not come to know it"));
+    let Ok(Ok(view)) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.synced()).await else {
+        client.report_violation(format!("the cache of {TREE} failed or did not catch up within {CATCH_UP_TIMEOUT:?}"));
         return;
     };
     let nodes = view.iter().map(|(path, node)| (path.to_owned(), (node.stat.czxid.0, node.stat.mzxid.0))).collect();
@@ -33,14 +34,14 @@ async fn tree(client: Arc<RecordedClient>) {
     });
 }
 
-async fn node(client: Arc<RecordedClient>) {
+async fn cache_node(client: Arc<RecordedClient>) {
     // Pick one of the registers, the nodes that all clients write.
     let path = format!("/chaos/reg/{}", client.client_id as usize % REGISTERS);
     let Ok(cache) = NodeCache::new(&client.zk, &path) else { return };
     wait_until_quiet(&client).await;
     let node_if_fresh = |view: &zk_proto::recipes::NodeView| (!view.is_stale).then(|| view.node.clone());
-    let Ok(Ok(node)) = client.zk.timeout(SYNC_TIMEOUT, cache.when(node_if_fresh)).await else {
-        client.report_violation(format!("the cache of {path} does not come to know it"));
+    let Ok(Ok(node)) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.when(node_if_fresh)).await else {
+        client.report_violation(format!("the cache of {path} failed or did not catch up within {CATCH_UP_TIMEOUT:?}"));
         return;
     };
     let nodes = match node {
@@ -57,9 +58,9 @@ async fn wait_until_quiet(client: &RecordedClient) {
             return;
         }
     }
-    // After a sync this server has all transactions, and its events come before the reply.
-    // The loop only retries a failed sync.
-    for _ in 0..10 {
+    // A `sync` makes the server apply all earlier writes. Their watch events arrive before its
+    // reply.
+    for _ in 0..SYNC_ATTEMPTS {
         if client.zk.sync(TREE).await.is_ok() {
             break;
         }

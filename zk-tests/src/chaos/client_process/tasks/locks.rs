@@ -62,7 +62,7 @@ async fn check_leftover_nodes(client: &RecordedClient) {
             return;
         }
     }
-    client.report_violation(format!("{left:?} are left of locks that session {session} does not hold"));
+    client.report_violation(format!("session {session} holds no lock, but still owns the lock nodes {left:?}"));
 }
 
 /// Writes to the node `guarded` a few times under the lock at `path`, then releases or drops the
@@ -70,10 +70,10 @@ async fn check_leftover_nodes(client: &RecordedClient) {
 async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, guard: LockGuard, rng: &mut Rng) {
     let loss = write_while_held(client, path, guarded, &guard, rng).await;
     if let Some(loss) = loss {
-        // Imitate a holder that ignores the loss of its lock, and writes as soon as it can. A guard
-        // also reports a loss when its session only may have expired. The lock's node can then
-        // still exist, and the write is allowed to succeed.
+        // Imitate a holder that ignores the loss of its lock, and writes as soon as it can.
         if let Some(session) = client.session_while_running().await {
+            // A guard also reports a loss as a precaution, when its session may have expired. If
+            // the session has survived, the lock node can still exist, and the write may succeed.
             let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
             write(client, guarded, &guard, is_certainly_lost).await;
         }
@@ -134,11 +134,11 @@ async fn release_or_drop(client: &RecordedClient, path: &str, guard: LockGuard, 
     _ = client.run_recorded(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
 }
 
-/// Writes to the guarded node in the lock's transaction. If `lost` is set, the lock is certainly
-/// lost, and the checker requires the write to fail.
-async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, lost: bool) {
+/// Writes to the guarded node in the lock's transaction. With `is_certainly_lost`, the history
+/// checker requires the write to fail.
+async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, is_certainly_lost: bool) {
     let (id, data) = client.next_op_id_and_data();
-    let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost };
+    let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost: is_certainly_lost };
     let transaction = guard.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
     let to_outcome = |results: &Vec<OpResult>| match results.last() {
         Some(OpResult::DataSet(stat)) => Outcome::nodes([NodeRevision::new(stat, id)]),

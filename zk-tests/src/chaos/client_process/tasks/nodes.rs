@@ -61,7 +61,7 @@ pub(super) async fn create_sequential(client: Arc<RecordedClient>, mut rng: Rng)
     }
 }
 
-/// Creates, sets and deletes nodes of the tree, with a few names, so that names recur.
+/// Creates, sets and deletes nodes of the tree. Uses few paths, so deleted nodes are recreated.
 pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session_while_running().await {
         let path = random_tree_node(&mut rng);

@@ -1,6 +1,9 @@
 //! Producers and consumers of a [`Queue`] and a [`WorkQueue`].
 //!
 //! An item's data is the id of the operation that put it, which `writer_of` parses.
+//!
+//! `run_recorded` runs a call, and adds it to the history that is checked after the run. Queue
+//! calls are recorded without a session (`None`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use super::{Phase, RecordedClient};
 use crate::chaos::history::{Call, Outcome, Returned, writer_of};
 use crate::chaos::{QUEUE, WORK_QUEUE};
 
-/// Clients put no more items into a queue with about this many.
+/// The approximate capacity of each queue. A full queue refuses puts.
 const MAX_ITEMS: usize = 1_000;
 /// How long to wait for an item. At the end, clients empty a queue until no item comes for this
 /// long.
@@ -116,7 +119,7 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
         _ => Outcome::Unknown("the session ended".to_owned()),
     };
     if let Ok(Settled::Gone) = client.run_recorded(id, None, call, delivery.ack(), to_outcome).await {
-        client.report_violation(format!("item {item} is gone, and was claimed"));
+        client.report_violation(format!("item {item} was deleted while this client held its claim"));
     }
 }
 
@@ -134,7 +137,7 @@ fn should_stop(client: &RecordedClient, found_item: Result<bool, Error>) -> bool
         // This error may mean that only a session has ended, which the client then replaces.
         Err(Error::Ended { .. }) => client.has_ended(),
         Err(error) => {
-            client.report_violation(format!("nothing can be taken: {error}"));
+            client.report_violation(format!("taking an item from the queue failed: {error}"));
             client.phase() >= Phase::Finish
         }
     }

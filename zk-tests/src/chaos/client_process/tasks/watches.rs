@@ -48,10 +48,10 @@ async fn count_events(
     for _ in 0..rng.between(20, 200) {
         // The read must reflect every change whose event has arrived before it.
         let before_read = take_buffered(watcher, path);
-        let reading = client.get(session, path).await;
+        let read_result = client.get(session, path).await;
         let during_read = take_buffered(watcher, path);
         let has_watch_ended = before_read.has_watch_ended || during_read.has_watch_ended;
-        let Ok(revision) = reading else {
+        let Ok(revision) = read_result else {
             if has_watch_ended || !client.is_workload_running() {
                 return;
             }
@@ -145,7 +145,7 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             Some(Ok(WatchedEvent { .. })) => true,
             Some(Err(WatchEnd::Session(_))) => continue,
             Some(Err(end)) => {
-                client.report_violation(format!("a one-shot watch on {path} has ended: {end}"));
+                client.report_violation(format!("a one-shot watch on {path} ended without an event: {end}"));
                 continue;
             }
             None => false,
