@@ -32,7 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// processes of another user.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the client may take to report a lost lock after `zk` resumes from a suspension.
+/// How long the client may take to report a lost lock after `zk` was suspended (as by Ctrl-Z) and
+/// has resumed.
 const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command to run, and what to do with it when the lock or leadership is lost.
@@ -63,7 +64,8 @@ enum OnLoss {
     Warn,
 }
 
-/// The lock or leadership that the command runs under. Its environment contains these values.
+/// The lock or leadership that the command runs under. The command gets these values as environment
+/// variables.
 pub(crate) struct HeldNode<'a> {
     /// `ZK_PATH`: the path of the lock or election.
     pub(crate) path: &'a str,
@@ -82,7 +84,8 @@ pub(crate) enum CommandOutcome {
 }
 
 impl CommandOutcome {
-    /// Returns how `zk` ends: with the command's exit code, or with the one for a loss.
+    /// Returns how `zk` ends: with the command's exit code, or with `Exit::Lost`. `Failure::Silent`
+    /// exits with any code, including 0, and prints nothing.
     pub(crate) fn into_exit(self, path: &str) -> Failure {
         match self {
             Self::Exited(code) => Failure::Silent(code),
@@ -102,7 +105,7 @@ impl GuardedCommand {
     ) -> Result<CommandOutcome, Failure> {
         let command = self.build_command(options, held_node)?;
         // A full pipe on standard error must not delay the signals to the command.
-        // So messages are printed in the background while this guard lives.
+        // So messages are printed in the background until `_notes` is dropped.
         let _notes = note::in_background()?;
         let mut descendants = Descendants::track();
         let running = start(command)?;
@@ -137,13 +140,13 @@ impl GuardedCommand {
 
     /// Stops the command and its descendants, and waits for them.
     fn stop_command(&self, running: &RunningCommand, descendants: &mut Descendants, path: &str) {
-        // Signals to the command go to `running.target`: its process, or its process group if it
-        // has its own. Signal the other descendants first: once the command has exited, they are no
-        // longer its children.
+        // `signal_command` reaches only the command, and its process group if it has its own.
+        // Signal the descendants outside that group first, because they are reparented once the
+        // command exits.
         descendants.send_outside_group(running.target, self.signal);
         let was_running = signal_command(self.signal);
         if !was_running {
-            // Its process group may still have members.
+            // `signal_command` has sent nothing, but the process group may still have members.
             descendants.send_to_group(running.target, self.signal);
         }
         self.kill_after_grace(running, descendants, path);
@@ -151,7 +154,8 @@ impl GuardedCommand {
     }
 
     /// Stops the descendants of a command that was killed, or interrupted by a signal such as
-    /// Ctrl-C that `zk` has forwarded to it. After a normal exit, they only cause a warning.
+    /// Ctrl-C that `zk` has forwarded to it. After a normal exit, only warns if descendants still
+    /// run.
     fn clean_up_after_exit(
         &self,
         status: ExitStatus,
@@ -192,9 +196,10 @@ impl GuardedCommand {
     /// Makes the client report a loss earlier, so that the command's `--grace` period ends before
     /// another client can get the lock. Warns if the session timeout is too short for that.
     ///
-    /// With a 20 s session timeout, a disconnected client normally reports the loss 5 s before it
-    /// expects the session to expire. The command cannot count on this *validity margin*, because a
-    /// session can expire early if its server fails. So `--grace 2s` raises the margin to 7 s.
+    /// A disconnected client reports the loss some time before it expects the session to expire.
+    /// This *validity margin* is normally a quarter of the session timeout, and allows for an early
+    /// expiry after a server failure. The grace period must therefore come on top: with a 20 s
+    /// timeout and `--grace 2s`, the margin is 5 s + 2 s.
     pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         // A command that is left running, or is killed at once, has no grace period.

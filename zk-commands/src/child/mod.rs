@@ -51,8 +51,8 @@ static FORWARDED: Mutex<Option<Interrupt>> = Mutex::new(None);
 enum CommandSlot {
     Free,
     Running(Target),
-    /// The command has ended, but its descendants may still run. A signal must not release the
-    /// ZooKeeper lock yet.
+    /// The command has ended, but its descendants may still run. So SIGINT and SIGTERM must not yet
+    /// make `zk` exit and release the ZooKeeper lock.
     Exited,
     /// A signal is about to end this process, so no command may be started.
     Interrupted,
@@ -62,7 +62,8 @@ fn lock_slot() -> MutexGuard<'static, CommandSlot> {
     CURRENT_COMMAND.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Never returns if a signal is about to end this process.
+/// Locks the slot to start a command. If a signal is about to end `zk`, parks the calling thread
+/// until the process exits instead.
 fn lock_slot_unless_interrupted() -> MutexGuard<'static, CommandSlot> {
     let mut slot = lock_slot();
     while let CommandSlot::Interrupted = *slot {
@@ -99,15 +100,16 @@ pub(crate) enum Offer {
     NoCommand,
 }
 
-/// Handles a signal that `zk` has received while it has a command, usually by forwarding it.
+/// Handles a signal that `zk` has received, usually by forwarding it to the command.
 ///
-/// If there is no command, `forbids_new_commands` keeps one from starting from now on. That happens
-/// under the same mutex as the check, so that no command can start in between.
+/// If there is no command, the caller handles the signal. A caller that will then exit passes
+/// `forbids_new_commands`, so that no command can start between this call and the exit.
 pub(crate) fn offer_signal(interrupt: Interrupt, forbids_new_commands: bool) -> Offer {
     let mut slot = lock_slot();
     match *slot {
-        // A signal other than SIGINT and SIGTERM ends only `zk`. The command keeps running, so `zk`
-        // exits without closing the session, which would release the ZooKeeper lock at once.
+        // A signal other than SIGINT and SIGTERM ends only `zk`. Exit without closing the session:
+        // closing it would release the ZooKeeper lock at once, while the command or its descendants
+        // may still run.
         CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
             interrupt.end_process();
             Offer::Handled
@@ -150,7 +152,7 @@ impl RunningCommand {
         let exit_state = Arc::<Mutex<ExitState>>::default();
         let (sender, receiver) = mpsc::sync_channel::<Child>(1);
         let for_thread = exit_state.clone();
-        // Started before the command, which must not run without a thread that waits for it.
+        // Spawn the waiting thread first, so that a failure to spawn it leaves no command running.
         thread::Builder::new().name("command".into()).spawn(move || {
             if let Ok(child) = receiver.recv() {
                 reap_on_exit(child, &for_thread);

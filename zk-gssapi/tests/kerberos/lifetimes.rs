@@ -1,6 +1,8 @@
 //! The scenarios in which tickets expire and the KDC is unavailable.
 //!
-//! `proxy.cut()` forces a reconnect, and so a new login.
+//! A `Gssapi` value configures where tickets come from. The client logs in with it on every
+//! connection, so `proxy.cut()` forces a new login. `client.sleep` and `client.timeout` are
+//! ordinary timers on the runtime under test.
 
 use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
@@ -16,10 +18,11 @@ use crate::{
 /// Its tickets last `SHORT_LIFETIME`.
 const SHORT_LIVED_PRINCIPAL: &str = "short@EXAMPLE.COM";
 const ONE_MINUTE_PRINCIPAL: &str = "minute@EXAMPLE.COM";
-/// The principal of a plain `Gssapi::new()`. Its tickets last a minute too.
+/// The only principal in the default keytab, which `Gssapi::new()` uses. Its tickets last a minute.
 const DEFAULT_KEYTAB_PRINCIPAL: &str = "keyed@EXAMPLE.COM";
 
-/// More than half of a one-minute ticket's lifetime, after which a login starts a refresh.
+/// An age at which a one-minute ticket is still valid, but due for a refresh. A login starts the
+/// refresh once half of the lifetime has passed.
 const REFRESH_DUE: Duration = Duration::from_secs(36);
 
 /// Waits until two more connections have failed, none of which may end the session.
@@ -34,12 +37,15 @@ pub(crate) async fn wait_for_retries(client: &Client) {
     client.timeout(MINUTE, failed).await.unwrap();
 }
 
-pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn clients_recover_after_their_tickets_expire_during_a_kdc_outage(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
     let [cache, filled_by_keytab] = ["cache", "filled"].map(|name| realm.directory.join(name));
     let run_kinit = || realm.kinit_into("minute", &cache);
     let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal(ONE_MINUTE_PRINCIPAL);
-    let login_without_keytab = Gssapi::new().ticket_cache(&cache);
-    let logins_with_keytab = || {
+    let config_without_keytab = Gssapi::new().ticket_cache(&cache);
+    let configs_with_keytab = || {
         [
             by_keytab(),
             by_keytab().ticket_cache(&filled_by_keytab),
@@ -51,7 +57,7 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
     let (proxy, servers) = start_proxy(realm);
     realm.fill_default_keytab();
     let mut clients = Vec::new();
-    for gssapi in std::iter::once(login_without_keytab).chain(logins_with_keytab()) {
+    for gssapi in std::iter::once(config_without_keytab).chain(configs_with_keytab()) {
         clients.push(adapter.connect(&servers, gssapi).await.unwrap());
     }
 
@@ -68,7 +74,7 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
     }
     // With a keytab, even a first login treats the outage as a connection error, which can be
     // retried.
-    for gssapi in logins_with_keytab() {
+    for gssapi in configs_with_keytab() {
         let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
         let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
         assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
@@ -113,18 +119,19 @@ fn corrupt_keys(keytab: &mut [u8], user: &[u8]) {
     }
 }
 
-/// Returns each kind of login whose tickets, valid for a minute, come from a keytab.
-fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
+/// Returns three configurations that get one-minute tickets: from a named keytab, from a named
+/// keytab with a cache file, and from the default keytab.
+fn keytab_configs(realm: &Realm) -> [Gssapi; 3] {
     realm.fill_default_keytab();
     let named = || Gssapi::new().keytab(&realm.keytab).principal(ONE_MINUTE_PRINCIPAL);
     [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
 }
 
-/// Connects with each login, and panics if one takes over 8 s. The GSS library waits longer than
-/// that for a silent KDC, so a login that waits for the KDC fails the test.
-async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -> Vec<Client> {
+/// Connects with each configuration, and panics if a login takes over 8 s. The GSS library waits
+/// longer than that for a silent KDC, so a login that waits for the KDC fails the test.
+async fn connect_each(adapter: impl Adapter, realm: &Realm, configs: &[Gssapi]) -> Vec<Client> {
     let mut clients = Vec::new();
-    for gssapi in logins {
+    for gssapi in configs {
         let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi.clone()));
         let connected = builder.connect_timeout(Duration::from_secs(8)).connect().await;
         clients.push(connected.unwrap_or_else(|error| panic!("{gssapi:?}: {error}")));
@@ -133,38 +140,38 @@ async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -
 }
 
 pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter: impl Adapter, realm: &Realm) {
-    let logins = keytab_logins(realm);
-    let clients = connect_each(adapter, realm, &logins).await;
+    let configs = keytab_configs(realm);
+    let clients = connect_each(adapter, realm, &configs).await;
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     replace_kdc(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
     clients[0].sleep(REFRESH_DUE).await.unwrap();
 
     // Leave one login blocked in the GSS library, which must not hold up the others. It names
     // another server's principal, for which it has no ticket, so it has to ask the silent KDC.
-    let elsewhere = logins[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
+    let elsewhere = configs[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
     let blocked = clients[0].timeout(Duration::from_secs(1), adapter.connect(&realm.servers, elsewhere)).await;
     assert!(blocked.is_err());
 
     // `connect_each` asserts that no login is delayed. The first round starts the refreshes, and
     // the second runs while they block.
     for _ in 0..2 {
-        connect_each(adapter, realm, &logins).await;
+        connect_each(adapter, realm, &configs).await;
     }
 }
 
 pub(crate) async fn a_login_refreshes_old_tickets_in_the_background(adapter: impl Adapter, realm: &Realm) {
-    let logins = keytab_logins(realm);
-    let clients = connect_each(adapter, realm, &logins).await;
+    let configs = keytab_configs(realm);
+    let clients = connect_each(adapter, realm, &configs).await;
     clients[0].sleep(REFRESH_DUE).await.unwrap();
 
     // These logins start the refreshes.
-    connect_each(adapter, realm, &logins).await;
+    connect_each(adapter, realm, &configs).await;
 
-    // Remove the KDC at 51 s, when the refreshes are done. At 66 s the first tickets have expired,
-    // so the logins succeed only with refreshed ones.
+    // Give the refreshes 15 s to finish, and then make the KDC unreachable. The original tickets
+    // have expired after 36 + 15 + 15 = 66 s, so the logins succeed only with refreshed ones.
     clients[0].sleep(MINUTE / 4).await.unwrap();
     let closed = ClosedPort::new();
     closed.set_as_kdc_in(&realm.directory.join("krb5.conf"));
     clients[0].sleep(MINUTE / 4).await.unwrap();
-    connect_each(adapter, realm, &logins).await;
+    connect_each(adapter, realm, &configs).await;
 }

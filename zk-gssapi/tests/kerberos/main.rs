@@ -1,8 +1,9 @@
 //! Tests with a real Kerberos realm: a KDC, a ZooKeeper server, and clients on every
 //! adapter.
 //!
-//! The environment determines the tickets, so each scenario runs in a separate process: this
-//! binary, called again for a test that is otherwise ignored.
+//! Kerberos finds its tickets through environment variables, so each scenario needs its own
+//! process. `realm::run` starts this test binary again, and selects the ignored test
+//! `run_scenario_from_env`.
 
 #![cfg(unix)]
 
@@ -58,7 +59,7 @@ macro_rules! scenarios {
 
         #[test]
         #[ignore = "the other tests run this in a separate process"]
-        fn a_process_of_its_own() {
+        fn run_scenario_from_env() {
             let realm = Realm::from_env();
             match (&*realm.adapter, &*realm.scenario) {
                 $(
@@ -81,9 +82,9 @@ macro_rules! scenarios {
 scenarios! {
     a_ticket_authenticates_every_connection: Tickets::EmptyCache,
     the_principal_selects_the_key_of_a_keytab: Tickets::DefaultKeytab,
-    a_keytab_outlives_its_tickets: Tickets::DefaultKeytab,
-    without_a_ticket_the_session_ends_and_says_so: Tickets::EmptyCache,
-    an_expired_ticket_ends_only_a_first_login: Tickets::EmptyCache,
+    expired_tickets_are_replaced_from_the_default_keytab: Tickets::DefaultKeytab,
+    without_a_ticket_the_login_fails_and_names_the_cause: Tickets::EmptyCache,
+    an_expired_ticket_fails_a_first_login_but_a_reconnect_retries: Tickets::EmptyCache,
     the_error_names_an_unknown_principal: Tickets::EmptyCache,
     a_server_with_another_principals_key_fails_the_login: Tickets::EmptyCache,
     without_a_kdc_the_client_keeps_retrying: Tickets::EmptyCache,
@@ -92,11 +93,11 @@ scenarios! {
     a_named_cache_is_read_and_a_keytab_fills_it: Tickets::NamedByScenario,
     a_login_follows_a_kinit_as_another_principal: Tickets::NamedByScenario,
     reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::NamedByScenario,
-    a_named_keytab_outlives_its_tickets_and_a_kdc_outage: Tickets::NamedByScenario,
-    every_login_outlives_tickets_of_a_minute_and_an_outage: Tickets::NamedByScenario,
+    expired_tickets_are_replaced_from_a_named_keytab_after_a_kdc_outage: Tickets::NamedByScenario,
+    clients_recover_after_their_tickets_expire_during_a_kdc_outage: Tickets::NamedByScenario,
     silent_kdcs_do_not_delay_a_login_with_valid_tickets: Tickets::NamedByScenario,
     a_login_refreshes_old_tickets_in_the_background: Tickets::NamedByScenario,
-    a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache: Tickets::NamedByScenario,
+    a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_cache: Tickets::NamedByScenario,
     a_refused_key_ends_the_session: Tickets::NamedByScenario,
     the_error_names_an_unusable_keytab: Tickets::NamedByScenario,
     nul_in_a_name_is_an_error: Tickets::NamedByScenario,

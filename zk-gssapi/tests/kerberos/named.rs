@@ -1,8 +1,8 @@
 //! The scenarios in which the program or its `jaas.conf` names a keytab or a ticket cache, without
 //! environment variables.
 //!
-//! `realm.keytab` has the keys of several users. Bob's comes first, so he is its default principal.
-//! `realm.kinit` fills the default ticket cache.
+//! `realm.keytab` has the keys of several users. Bob's key comes first, so a login without a
+//! principal authenticates as Bob. `realm.kinit` fills the default ticket cache.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -45,14 +45,15 @@ pub(crate) async fn two_principals_share_a_process_and_leave_the_users_cache_alo
     let bob = adapter.connect(&realm.servers, first_in_keytab.clone()).await.unwrap();
     assert!(!realm.default_cache().exists());
     realm.kinit("bob");
-    let users_tickets = fs::read(realm.default_cache()).unwrap();
+    let default_cache_before = fs::read(realm.default_cache()).unwrap();
 
     let ann = adapter.connect(&realm.servers, first_in_keytab.clone().principal(ANN)).await.unwrap();
 
     assert_eq!([principal_of(&bob).await, principal_of(&ann).await], [BOB, ANN]);
     assert_eq!(principal_of(&adapter.connect(&realm.servers, first_in_keytab.clone()).await.unwrap()).await, BOB);
-    assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
-    // After a change of the keytab, the tickets from the previous one must not be used.
+    assert!(fs::read(realm.default_cache()).unwrap() == default_cache_before);
+    // A `Gssapi` that is given another keytab must not reuse the tickets from its previous one. The
+    // new keytab does not exist, so the login fails.
     let other_keytab = first_in_keytab.keytab(realm.directory.join("missing"));
     expect_auth_failure(adapter.connect(&realm.servers, other_keytab).await);
 }
@@ -98,7 +99,7 @@ pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl
     let client = adapter.connect(&servers, Gssapi::new().keytab(&keytab).principal(ANN)).await.unwrap();
     let mut states = client.states();
 
-    // Without keys, the library cannot get a new ticket-granting ticket.
+    // Without the keytab, the reconnect can succeed only with the tickets of the first login.
     fs::remove_file(&keytab).unwrap();
     proxy.cut();
 
@@ -106,7 +107,10 @@ pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl
     assert_eq!(principal_of(&client).await, ANN);
 }
 
-pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn expired_tickets_are_replaced_from_a_named_keytab_after_a_kdc_outage(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
     // This user's tickets expire after `SHORT_LIFETIME`, a few seconds.
     let short = || Gssapi::new().keytab(&realm.keytab).principal("short@EXAMPLE.COM");
     // Both get tickets now. Only `during_outage` also tries to log in while the KDC is down.

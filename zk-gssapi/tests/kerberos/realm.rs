@@ -3,7 +3,7 @@
 //!
 //! A *scenario* is one Kerberos test. It needs its own process, because Kerberos finds its tickets
 //! through environment variables. The child is this test binary again: its ignored test
-//! `a_process_of_its_own` runs the scenario that the environment names.
+//! `run_scenario_from_env` runs the scenario that the environment names.
 
 use std::{
     env, fs,
@@ -174,7 +174,7 @@ pub(crate) fn run(adapter: &str, scenario: &str, tickets: Tickets) {
     let client_keytab = if tickets == Tickets::DefaultKeytab { keytab.clone() } else { directory.join(DEFAULT_KEYTAB) };
     let mut command = Command::new(env::current_exe().unwrap());
     command
-        .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", "a_process_of_its_own"])
+        .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", "run_scenario_from_env"])
         .env("KRB5_CONFIG", &configuration)
         .env("KRB5CCNAME", format!("FILE:{}", cache.display()))
         .env("KRB5_CLIENT_KTNAME", format!("FILE:{}", client_keytab.display()))

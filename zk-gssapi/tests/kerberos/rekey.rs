@@ -1,7 +1,8 @@
 //! The scenario in which the server gets a new key. It starts its own KDC and server.
 //!
-//! A *login* is a `Gssapi` configuration. It keeps its tickets in memory, unless it names a cache
-//! file.
+//! After the key change, the server refuses all tickets that were issued before. A `Gssapi` with a
+//! keytab caches its tickets in memory, shared with its clones, and replaces a refused ticket. If
+//! it names a cache file instead, it must not replace the ticket, because the file is the user's.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -15,7 +16,7 @@ use crate::{
     scenarios::wait_for_auth_failure,
 };
 
-pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache(
+pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_cache(
     adapter: impl Adapter,
     realm: &Realm,
 ) {
@@ -28,19 +29,19 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     let keytab = kdc.keytab("app.keytab", &["app"]).unwrap();
     let server = ensemble::Builder::new().kerberos(&kdc, SERVICE, &server_keytab).required_sasl().start().unwrap();
     let servers = server.connect_string();
-    let login = || Gssapi::new().host("localhost").keytab(&keytab);
+    let new_gssapi = || Gssapi::new().host("localhost").keytab(&keytab);
 
-    // Before any key change, four logins get tickets. Two of the clients stay connected.
-    let running = adapter.connect(&servers, login()).await.unwrap();
-    let with_default_cache = adapter.connect(&servers, login().ticket_cache(realm.default_cache())).await.unwrap();
+    // Two clients get tickets for the original key, and stay connected.
+    let with_memory_cache = adapter.connect(&servers, new_gssapi()).await.unwrap();
+    let with_file_cache = adapter.connect(&servers, new_gssapi().ticket_cache(realm.default_cache())).await.unwrap();
     // The library has filled this cache file from the keytab, during that login.
-    let users_tickets = fs::read(realm.default_cache()).unwrap();
-    let used_before = [login(), login()];
-    for gssapi in &used_before {
+    let default_cache_before = fs::read(realm.default_cache()).unwrap();
+    // Two more `Gssapi` values cache such tickets. Each connects again after one key change.
+    let with_old_tickets = [new_gssapi(), new_gssapi()];
+    for gssapi in &with_old_tickets {
         adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await;
     }
-    // `reused` connects again after the first key change, and `refused_twice` after the second.
-    let [reused, refused_twice] = used_before;
+    let [for_first_change, for_second_change] = with_old_tickets;
 
     // First key change: the server gets the new key.
     server.stop().unwrap();
@@ -48,22 +49,24 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     change_server_key(&kdc, &server_keytab);
     server.start_again().unwrap();
 
-    // The server refuses the old tickets. Logins with an in-memory cache replace them.
-    running.exists("/").resend().timeout(MINUTE).await.unwrap();
+    // The server refuses the old tickets. Clients with an in-memory cache replace them.
+    with_memory_cache.exists("/").resend().timeout(MINUTE).await.unwrap();
     // The client has kept its first session.
-    assert_eq!(running.metrics().sessions, 1);
-    adapter.connect(&servers, reused).await.unwrap();
-    // The user's cache must not be changed, so this session ends. `running` only lends its timer.
-    running.timeout(MINUTE, wait_for_auth_failure(&with_default_cache)).await.unwrap();
-    assert!(fs::read(realm.default_cache()).unwrap() == users_tickets);
+    assert_eq!(with_memory_cache.metrics().sessions, 1);
+    adapter.connect(&servers, for_first_change).await.unwrap();
+    // The client with the cache file keeps its refused ticket, so its session ends. The timeout
+    // runs on the other client, which stays alive.
+    with_memory_cache.timeout(MINUTE, wait_for_auth_failure(&with_file_cache)).await.unwrap();
+    assert!(fs::read(realm.default_cache()).unwrap() == default_cache_before);
 
     // Second key change: the server does not get this key, so it refuses new tickets too.
     change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));
-    // A login with a cached ticket dials again with a new one. A fresh login gives up at once.
-    for (gssapi, dials) in [(refused_twice, 2), (login(), 1)] {
+    // A client with a cached ticket connects twice: with that ticket, and then with a new one. A
+    // client whose first ticket is already new gives up after one attempt.
+    for (gssapi, expected_attempts) in [(for_second_change, 2), (new_gssapi(), 1)] {
         let client = Builder::new(&servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi)).connect_lazy();
-        running.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
-        assert_eq!(client.metrics().dials, dials);
+        with_memory_cache.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
+        assert_eq!(client.metrics().dials, expected_attempts);
     }
 }
 

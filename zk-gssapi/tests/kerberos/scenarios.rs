@@ -36,7 +36,7 @@ pub(crate) async fn wait_until_resumed(states: &mut States) {
     panic!("the client has ended");
 }
 
-/// Returns why the session has ended.
+/// Waits until the session ends with an authentication failure, and returns its message.
 pub(crate) async fn wait_for_auth_failure(client: &Client) -> String {
     let mut states = client.states();
     while let Some(state) = states.next().await {
@@ -45,16 +45,16 @@ pub(crate) async fn wait_for_auth_failure(client: &Client) -> String {
     client.auth_failure().expect("the session ended with an auth failure").to_string()
 }
 
-/// Returns the mechanism's message about a failed connection.
+/// Asserts that connecting failed with `AuthFailed`, and returns the message.
 pub(crate) fn expect_auth_failure(outcome: Result<Client, Error>) -> String {
     match outcome {
         Err(Error::AuthFailed(failure)) => failure.to_string(),
-        other => panic!("{other:?}"),
+        other => panic!("expected an authentication failure, got {other:?}"),
     }
 }
 
-/// Starts a proxy in front of the server. Returns it and its connect string. That has the server's
-/// host name, `localhost`, so the same ticket is valid for it.
+/// Starts a proxy in front of the server. Returns the proxy and its connect string. The string uses
+/// `localhost`, because the client derives the server's principal from the host name.
 pub(crate) fn start_proxy(realm: &Realm) -> (Proxy, String) {
     let port: u16 = realm.servers.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap();
     let proxy = Proxy::start(([127, 0, 0, 1], port).into()).unwrap();
@@ -93,7 +93,7 @@ pub(crate) async fn the_principal_selects_the_key_of_a_keytab(adapter: impl Adap
     assert_eq!(client.get_acl(&path).await.unwrap().0, [Acl::sasl(Perms::ALL, "ann@EXAMPLE.COM")]);
 }
 
-pub(crate) async fn a_keytab_outlives_its_tickets(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn expired_tickets_are_replaced_from_the_default_keytab(adapter: impl Adapter, realm: &Realm) {
     let (proxy, servers) = start_proxy(realm);
     let client = adapter.connect(&servers, Gssapi::new().principal("short@EXAMPLE.COM")).await.unwrap();
     let mut states = client.states();
@@ -106,14 +106,17 @@ pub(crate) async fn a_keytab_outlives_its_tickets(adapter: impl Adapter, realm: 
     assert_eq!(client.auth_failure(), None);
 }
 
-pub(crate) async fn without_a_ticket_the_session_ends_and_says_so(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn without_a_ticket_the_login_fails_and_names_the_cause(adapter: impl Adapter, realm: &Realm) {
     let text = expect_auth_failure(adapter.connect(&realm.servers, Gssapi::new()).await);
 
     assert!(text.starts_with("SASL: GSSAPI: no tickets: "), "{text}");
     assert!(text.ends_with("(as the default principal, with zookeeper@localhost)"), "{text}");
 }
 
-pub(crate) async fn an_expired_ticket_ends_only_a_first_login(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn an_expired_ticket_fails_a_first_login_but_a_reconnect_retries(
+    adapter: impl Adapter,
+    realm: &Realm,
+) {
     realm.kinit("short");
     let (proxy, servers) = start_proxy(realm);
     let client = adapter.connect(&servers, Gssapi::new()).await.unwrap();
@@ -167,7 +170,7 @@ pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapte
     let error = builder.connect().await.unwrap_err();
 
     // The client has retried until its connect timeout, instead of failing with `AuthFailed`.
-    // "Given up for now" describes one attempt.
+    // The error quotes a failed attempt, where "given up for now" marks a temporary SASL failure.
     assert!(matches!(error, Error::Connect(_)), "{error:?}");
     assert!(error.to_string().contains("given up for now: SASL: GSSAPI: "), "{error}");
 }

@@ -5,11 +5,11 @@
 //! cargo run -p zk-proto --example vectors -- zk-proto/tests/data/vectors
 //! ```
 //!
-//! The program checks every `*.json` below the folder. The keys show the kind of vector; the
-//! folder's `README.md` describes them. A vector names the type of its record and the expected
-//! fields. The bytes must decode to these fields, and both the decoded record and the described one
-//! must encode to the same bytes. The program prints a line for each vector that fails, then
-//! the totals. The exit status is 0 when at least one vector was checked and none failed.
+//! The program checks every `*.json` below the folder. A file's JSON keys determine its kind of
+//! vector; see the folder's `README.md`. A vector names the type of its record and the expected
+//! fields. The bytes must decode to these fields, and encoding either the decoded record or the
+//! expected fields must reproduce the bytes. The program prints a line for each vector that fails,
+//! then the totals. The exit status is 0 when at least one vector was checked and none failed.
 
 use std::{env, path::Path, process::ExitCode};
 

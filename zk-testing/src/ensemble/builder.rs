@@ -79,8 +79,8 @@ impl Builder {
             .property("initLimit", "20")
             .property("syncLimit", "6")
             .property("maxClientCnxns", "0")
-            // Elections slow down to one message a minute by default when servers come up at
-            // different times.
+            // Caps the back-off between election messages at 1 s. By default it grows to a minute,
+            // which delays elections when servers start at different times.
             .system_property("zookeeper.fastleader.maxNotificationInterval", "1000")
             .system_property("zookeeper.jmx.log4j.disable", "true")
             .system_property("znode.container.checkIntervalMs", "1000")
@@ -178,7 +178,8 @@ impl Builder {
     /// a hosts file that resolves the other members' names to its proxies, which needs Java 9 or
     /// later. Dynamic reconfiguration must stay disabled, as it is by default.
     ///
-    /// An election can take a minute: a proxy accepts a follower before the new leader listens.
+    /// With proxies, an election can take a minute, because a proxy accepts a follower's connection
+    /// even if the new leader is not listening yet.
     pub fn proxied_peers(mut self) -> Self {
         self.are_peers_proxied = true;
         self

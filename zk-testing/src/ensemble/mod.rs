@@ -35,8 +35,8 @@
 //!
 //! Dropping a server kills it and removes its directory. But a server is never dropped if it is in
 //! a static, or if the test process is killed. For these cases, a helper shell waits on a pipe from
-//! the test process, and cleans up when the pipe closes. If the server is not running at that
-//! moment, its directory remains.
+//! the test process, and cleans up when the pipe closes. A stopped server has no such helper, so
+//! its directory remains in these cases.
 
 mod builder;
 mod kerberos;

@@ -30,8 +30,9 @@ impl Server {
     /// Fails when the server cannot be reached or refuses.
     pub fn create_node(&self, path: &str) -> io::Result<()> {
         let mut session = Session::open(self.address(), ANSWER_TIMEOUT)?;
-        let ends = path.match_indices('/').map(|(slash, _)| slash).chain([path.len()]);
-        for end in ends.filter(|end| *end > 0) {
+        // For `/a/b`, creates `/a` and then `/a/b`.
+        let prefix_ends = path.match_indices('/').map(|(slash, _)| slash).chain([path.len()]);
+        for end in prefix_ends.filter(|end| *end > 0) {
             session.create(&path[..end])?;
         }
         session.close()

@@ -39,15 +39,15 @@ impl Peers {
         Ok(Self { proxies })
     }
 
-    /// Holds back everything that one member sends to the other, on present and future connections.
-    /// Bytes in the other direction still arrive, but not the answers to them.
+    /// Holds back all bytes that member `from` sends to member `to`, including replies, on present
+    /// and future connections. Bytes in the other direction still arrive.
     ///
     /// Nothing is lost: the bytes arrive after [`heal`](Self::heal), on connections that still
     /// exist then.
     ///
     /// # Panics
     ///
-    /// Panics if these are not two members.
+    /// Panics if the two indices are equal, or if either is out of range.
     pub fn silence(&self, from: usize, to: usize) {
         // Either member may have opened a connection. To a proxy, that member is the client.
         self.proxies_between(from, to).iter().for_each(|proxy| proxy.black_hole(Direction::ToServer));
@@ -58,7 +58,7 @@ impl Peers {
     ///
     /// # Panics
     ///
-    /// Panics if these are not two members.
+    /// Panics if the two indices are equal, or if either is out of range.
     pub fn sever(&self, one: usize, other: usize) {
         for proxy in self.proxies_between(one, other).iter().chain(self.proxies_between(other, one)) {
             proxy.refuse();

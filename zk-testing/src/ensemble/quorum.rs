@@ -59,7 +59,7 @@ impl Ensemble {
         members.join(",")
     }
 
-    /// Returns the members. The first has the number 1 in the ensemble's own configuration.
+    /// Returns the members. The member at index 0 has the server id (`myid`) 1.
     pub fn servers(&self) -> &[Server] {
         &self.servers
     }
@@ -86,8 +86,8 @@ impl Ensemble {
 
     /// Waits until one member leads and all running members follow it. Returns the leader.
     ///
-    /// Does not wait for members that are stopped, killed or paused, but the others must be a
-    /// majority of all.
+    /// Does not wait for members that are stopped, killed or paused, but the running members must
+    /// be a majority of the ensemble.
     ///
     /// # Errors
     ///
@@ -97,7 +97,7 @@ impl Ensemble {
         let deadline = Instant::now() + time_limit;
         loop {
             for server in self.running() {
-                server.check_running()?;
+                server.check_process_alive()?;
             }
             let modes = self.modes();
             if let Some(leader) = agreed_leader(&modes, self.running().count()) {
@@ -161,8 +161,8 @@ impl Ensemble {
         // `error_with_log` puts "ZooKeeper server <address>" in front of this.
         let what = format!("and the others had no quorum in {time_limit:?}, their modes being {modes:?}");
         // The error quotes one log. The most useful is that of a member that does not serve.
-        let silent = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
-        let server = silent.map_or(&self.servers[0], |(_, server)| server);
+        let not_serving = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
+        let server = not_serving.map_or(&self.servers[0], |(_, server)| server);
         server.error_with_log(io::ErrorKind::TimedOut, &what)
     }
 }

@@ -20,7 +20,7 @@ use super::{
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a server may take to end when it is asked to.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the answer to a request of the caller may take.
+/// How long to wait for the answer to a request such as `four_letter` or `mode`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the first attempts to reach a server wait for an answer. A server that is asked while
 /// it starts may leave the connection open and never answer.
@@ -40,7 +40,8 @@ pub struct Server {
     files: Files,
 }
 
-/// A running server: started, and not stopped by this process since.
+/// One run of the server, from its start until `stop` or `kill`. The process may be paused, or may
+/// have crashed.
 struct Run {
     process: Process,
     /// The length of the log when this run began.
@@ -101,7 +102,7 @@ impl Server {
     ///
     /// Fails when the server is not running.
     pub fn stop(&self) -> io::Result<()> {
-        self.end(|process| process.stop(STOP_TIMEOUT))
+        self.end_process(|process| process.stop(STOP_TIMEOUT))
     }
 
     /// Kills the server as a crash would, and waits until it is gone.
@@ -110,7 +111,7 @@ impl Server {
     ///
     /// Fails when the server is not running.
     pub fn kill(&self) -> io::Result<()> {
-        self.end(Process::kill)
+        self.end_process(Process::kill)
     }
 
     /// Suspends the server's process. Its connections stay open and silent.
@@ -134,13 +135,14 @@ impl Server {
     /// Restarts a server that was stopped or killed or has crashed, on the same ports and with
     /// its data.
     ///
-    /// A single server serves when this returns. A member of an ensemble listens, and serves once
-    /// there is a quorum; see [`wait_ready`](Self::wait_ready).
+    /// When this returns, a standalone server is ready for clients. An ensemble member is
+    /// listening, but serves clients only once there is a quorum; see
+    /// [`wait_ready`](Self::wait_ready).
     ///
     /// # Errors
     ///
     /// Fails when the server is running, or does not answer in time. The error contains the end of
-    /// its log. Then the server is stopped.
+    /// its log. A server that does not answer in time is killed.
     pub fn start_again(&self) -> io::Result<()> {
         self.launch()?;
         let is_up = |answer: &ModeReply| match answer {
@@ -174,7 +176,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// Fails when it does not in time, or when it ends. The error contains the end of its log.
+    /// Fails when `time_limit` passes or the process exits. The error contains the end of the log.
     pub fn wait_ready(&self, time_limit: Duration) -> io::Result<()> {
         self.wait_until(time_limit, "serve", |answer| matches!(answer, ModeReply::Serving(_)))
     }
@@ -183,7 +185,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// Fails when it does not in time, or when it ends. The error contains the end of its log.
+    /// Fails when `time_limit` passes or the process exits. The error contains the end of the log.
     pub fn wait_mode(&self, wanted: Mode, time_limit: Duration) -> io::Result<()> {
         self.wait_until(time_limit, &format!("serve as {wanted}"), |answer| match answer {
             ModeReply::Serving(mode) => *mode == wanted,
@@ -253,7 +255,7 @@ impl Server {
 
     /// Fails if the server was stopped, or if its process has exited by itself. Unlike
     /// `is_running`, this accepts a paused server.
-    pub(super) fn check_running(&self) -> io::Result<()> {
+    pub(super) fn check_process_alive(&self) -> io::Result<()> {
         let status = match self.current_run().as_mut() {
             Some(run) => run.process.exit_status()?,
             None => return Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),
@@ -299,7 +301,7 @@ impl Server {
         let deadline = Instant::now() + time_limit;
         let mut probe_timeout = INITIAL_PROBE_TIMEOUT;
         loop {
-            self.check_running()?;
+            self.check_process_alive()?;
             let answer = self.query_mode(probe_timeout);
             if is_met(&answer) {
                 return Ok(());
@@ -322,7 +324,7 @@ impl Server {
         }
     }
 
-    fn end(&self, act: impl FnOnce(Process) -> io::Result<()>) -> io::Result<()> {
+    fn end_process(&self, act: impl FnOnce(Process) -> io::Result<()>) -> io::Result<()> {
         match self.current_run().take() {
             Some(run) => act(run.process),
             None => Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),

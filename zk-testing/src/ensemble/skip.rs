@@ -21,7 +21,7 @@ pub fn without(what: &str, is_available: bool) -> bool {
     }
     assert!(env::var_os("ZK_TEST_STRICT").is_none(), "the test needs {what}");
     let thread = thread::current();
-    // Unlike `eprintln!`, this shows although the test passes.
+    // The test harness would capture `eprintln!`, and hide the notice because the test passes.
     _ = writeln!(
         io::stderr(),
         "skipped {}: it needs {what}, which .ci/test installs",

@@ -120,8 +120,8 @@ fn a_request_timeout_exits_with_6() {
 #[test]
 fn a_timed_out_read_is_not_reported_as_possibly_applied() {
     let (server, zk) = in_memory();
-    for (line, code) in [("get /", OpCode::GetData), ("ls -R /", OpCode::GetChildren2)] {
-        server.swallow_reply(code);
+    for (line, op) in [("get /", OpCode::GetData), ("ls -R /", OpCode::GetChildren2)] {
+        server.swallow_reply(op);
 
         let outcome = zk.run(&format!("--timeout 300ms {line}"));
 
@@ -166,7 +166,7 @@ fn everything_else_exits_with_1() {
 }
 
 #[test]
-fn an_error_in_json_is_json_too() {
+fn the_json_option_also_formats_errors() {
     let (_server, zk) = in_memory();
 
     let outcome = zk.run("--json get /a");
@@ -175,7 +175,7 @@ fn an_error_in_json_is_json_too() {
     let error = &json_lines(&outcome.stderr)[0];
     assert_eq!(error["error"].as_str(), Some("no such node"));
     assert_eq!(error["subject"].as_str(), Some("/a"));
-    assert_eq!(error["exit"], 3);
+    assert_eq!(error["exit"], exit::NO_NODE);
     assert!(error["server"].as_str().unwrap().starts_with("127.0.0.1:"));
 }
 

@@ -1,6 +1,6 @@
-//! `log` and `snapshot` with files that are missing or damaged. The files are those of an ensemble
-//! that ran for three epochs. `/m` and `/zürich` were created in the first, `/epoch2` in the second
-//! and `/epoch3` in the third.
+//! Tests `zk log` and `zk snapshot` on a server's data folder with missing or damaged files. The
+//! files are those of an ensemble that ran for three epochs. `/m` and `/zürich` were created in the
+//! first, `/epoch2` in the second and `/epoch3` in the third.
 //!
 //! File names end in a hexadecimal zxid, whose first digit here is the epoch. A log is named after
 //! its first transaction, and a snapshot after the last one that it certainly contains.
@@ -34,7 +34,8 @@ fn without_logs_only_the_states_of_snapshots_are_available() {
     let data = copy_without("data", &LOGS);
     let logs = copy_without("logs", &SNAPSHOTS);
 
-    // Only logs can resolve a time, reach a zxid between two snapshots, or go past the newest one.
+    // `--at` selects the state to rebuild. It needs logs for a date, for a zxid between two
+    // snapshots, and for a zxid after the newest snapshot.
     for at in ["2100-01-01", "0x100000005", "0x300000002"] {
         run_offline(&["snapshot", &data, "--at", at, "--export"]).fails(exit::ERROR, &["dataLogDir"]);
     }
@@ -57,7 +58,8 @@ fn snapshot_at_fails_inside_a_gap_of_the_logs() {
     for (name, missing) in [("middle", &LOGS[1..2]), ("start", &LOGS[..2]), ("end", &LOGS[1..])] {
         let folder = copy_without(name, missing);
 
-        // Both points are in `log.100000004`, which every case lacks. The error names a zxid.
+        // Both `--at` values refer to transactions in `log.100000004`, which every case lacks. "0x"
+        // checks that the error names a zxid.
         for at in [time_of_creation("/m").as_str(), "0x10000000c"] {
             run_offline(&["snapshot", &folder, "--at", at, "--list"]).fails(exit::ERROR, &["0x"]);
         }
@@ -144,9 +146,9 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
 }
 
 #[test]
-fn a_damaged_snapshot_does_not_hide_an_older_one() {
-    // Even the export of the intact files has a note: that an import does not restore data
-    // versions.
+fn a_damaged_snapshot_is_skipped_for_an_older_one() {
+    // Export the intact files for comparison. `--counters` includes the sequence counters, and
+    // `ok_with_version_note` expects the usual note that data versions are not restored.
     let expected = run_offline(&["snapshot", &fixture_dir("3.8.0"), "--export", "--counters"]).ok_with_version_note();
     let whole = fs::read(Path::new(&fixture_dir("3.8.0")).join(SNAPSHOTS[2])).unwrap();
     // Truncated, empty, only the start of a gzip header, text, and zeros.

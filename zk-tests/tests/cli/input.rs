@@ -6,17 +6,17 @@
 
 use crate::prelude::*;
 
-/// Returns a text in the forms in which editors save it. "Mark" means the byte order mark.
+/// Returns a text in the forms in which editors save it, with and without a byte order mark.
 fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let with_crlf = text.replace('\n', "\r\n");
     let units = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
     vec![
         ("utf-8", text.as_bytes().to_vec()),
-        ("utf-8 with a mark", [b"\xef\xbb\xbf", text.as_bytes()].concat()),
+        ("utf-8 with a BOM", [b"\xef\xbb\xbf", text.as_bytes()].concat()),
         ("crlf", with_crlf.clone().into_bytes()),
         ("utf-16le", [0xfeff].into_iter().chain(units(&with_crlf)).flat_map(u16::to_le_bytes).collect()),
         ("utf-16be", [0xfeff].into_iter().chain(units(text)).flat_map(u16::to_be_bytes).collect()),
-        ("utf-16le without a mark", units(text).into_iter().flat_map(u16::to_le_bytes).collect()),
+        ("utf-16le without a BOM", units(text).into_iter().flat_map(u16::to_le_bytes).collect()),
     ]
 }
 
@@ -46,7 +46,7 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
 }
 
 #[test]
-fn credentials_that_may_be_misread_are_refused_with_their_line() {
+fn ambiguous_credentials_are_refused_with_their_line_number() {
     let (_server, zk) = in_memory();
     for (contents, message) in [
         // A trailing space or tab may or may not be meant as part of the password.

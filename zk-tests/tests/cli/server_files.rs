@@ -35,7 +35,7 @@ fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
 }
 
 #[test]
-fn a_line_describes_the_change_and_server_log_adds_the_client_address() {
+fn the_server_log_option_adds_the_client_address_to_a_change() {
     let folder = fixture_dir(OLD);
     let deleted = "0x21 0x100001af96c000a delete /config/db, was \"host=db2\"\n";
     let outcome = run_offline(&["log", "--path", "/config/db", &folder]);
@@ -72,7 +72,7 @@ fn the_history_can_be_filtered() {
     let folder = fixture_dir(NEW);
     let lines = |options: &[&str]| run_offline(&[&["log", &folder], options].concat()).ok().lines().count();
 
-    // Both bounds are inclusive, and each change is one line.
+    // Both bounds are inclusive, and each change is one line. The log runs from 0x1 to 0x20.
     assert_eq!(lines(&["--since", "0x1e"]), 3);
     assert_eq!(lines(&["--until", "0x2"]), 2);
     assert_eq!(lines(&["--since", "2100-01-01"]), 0);
@@ -109,7 +109,7 @@ fn times_may_be_relative_or_in_a_zone() {
 /// A server stores a digest of its tree, which hashes each path in the JVM's default charset. The
 /// files do not record that charset, so `zk` has to try the common ones.
 #[test]
-fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
+fn the_digest_matches_for_non_ascii_paths_whatever_the_servers_charset() {
     // This server used ASCII, and has the node `/zürich`.
     assert!(run_offline(&["snapshot", &fixture_dir("3.8.0")]).ok().contains("digest matches\n"));
     if skip::without_server() {
@@ -124,12 +124,13 @@ fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
-/// A multi of a create and a delete failed at the delete. The 3.8.0 files come from a follower that
-/// was down at the time. When it caught up, it logged both operations as errors. But the first
-/// record still has the create's bytes in place of an error code. `zk` must ignore those bytes, and
-/// report the error of the delete.
+/// The 3.8.0 log contains a multi of a create and a delete, in which the delete failed with
+/// `NoNode`. A follower logged the multi while it caught up after being down.
+///
+/// The follower marked both operations as errors, but kept the body of the create. `zk` must not
+/// decode that body as an error code, and must report the error of the delete.
 #[test]
-fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
+fn a_failed_multi_in_a_followers_log_shows_the_failed_operations_error() {
     let log = run_offline(&["log", "--refused", &fixture_dir("3.8.0")]).ok();
 
     let refused: Vec<_> = log.lines().filter_map(|line| Some(line.split_once(" refused, ")?.1)).collect();
@@ -137,7 +138,7 @@ fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
 }
 
 #[test]
-fn missing_and_damaged_pieces_are_named() {
+fn log_reports_corrupt_and_incomplete_records() {
     let folder = empty_folder("gap");
     for name in ["log.1", "snapshot.14", "log.16"] {
         fs::copy(Path::new(&fixture_dir(OLD)).join(name), folder.join(name)).unwrap();
@@ -146,7 +147,7 @@ fn missing_and_damaged_pieces_are_named() {
     run_offline(&["log", path]).ok();
 
     // Flip a bit in the last record of the first log, transaction 0x15. Only zero padding follows
-    // that record, so `end` is its end marker, and `end - 2` is inside its body.
+    // that record, so `end` is the offset of its end marker, and `end - 2` is inside its body.
     let mut log = fs::read(folder.join("log.1")).unwrap();
     let end = log.iter().rposition(|byte| *byte != 0).unwrap();
     log[end - 2] ^= 1;
@@ -156,7 +157,7 @@ fn missing_and_damaged_pieces_are_named() {
     assert!(outcome.stderr.contains("log.1: the checksum does not match, at byte"), "{outcome}");
     // The message names the intact transactions on both sides of the gap.
     assert!(outcome.stderr.contains("0x14 to 0x16: the logs lack the transactions between"), "{outcome}");
-    // The missing record may have changed the node.
+    // The corrupt record may have changed the node, so `zk` cannot tell what data was deleted.
     assert!(outcome.stdout_text().contains("delete /config/db, the state before is not in these files"), "{outcome}");
 
     // Zero the tail of that record, as if the server had crashed while writing it. That is normal
@@ -180,8 +181,8 @@ fn a_log_without_earlier_state_reports_it_as_unknown() {
         outcome.stdout_text().ends_with("delete /config/db, the state before is not in these files\n"),
         "{outcome}"
     );
-    // With a snapshot, the earlier state is known. `snapshot.14` contains the node; it is renamed
-    // so that it appears to end right before `log.16`.
+    // A snapshot provides the node's earlier data. Copy `snapshot.14` as `snapshot.15`, because
+    // otherwise transaction 0x15 would be missing between the snapshot and `log.16`.
     let folder = empty_folder("snapshot");
     fs::copy(log, folder.join("log.16")).unwrap();
     fs::copy(Path::new(&fixture_dir(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
@@ -231,7 +232,7 @@ fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
 }
 
 #[test]
-fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
+fn a_snapshot_export_warns_that_it_omits_quotas() {
     if skip::without_server() {
         return;
     }
@@ -269,7 +270,8 @@ fn differences_are_printed_node_by_node() {
 
 #[test]
 #[ignore = "nightly"]
-fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory() {
+fn compressed_snapshots_can_be_exported_and_unpacked_for_the_in_memory_server() {
+    // The empty method means no compression.
     for method in ["gz", "snappy", ""] {
         let real = Builder::new().system_property("zookeeper.snapshot.compression.method", method).start().unwrap();
         let zk = Zk::on(real.connect_string());

@@ -1,5 +1,5 @@
-//! Concurrent and batched requests do not make real servers run out of memory. As under
-//! `zkServer.sh`, the servers exit if they do.
+//! Concurrent and batched requests do not make real servers run out of memory. The servers here
+//! exit on an `OutOfMemoryError`, as they do under `zkServer.sh`.
 //!
 //! A server keeps each reply in its heap until it has sent it, so a few hundred pipelined reads of
 //! 1 MB can fill the heap. The client's flow control prevents that by limiting the reads in flight.
@@ -26,6 +26,7 @@ use crate::prelude::*;
 
 /// The size of a large node in bytes, just below the server's default limit.
 const LARGE: usize = 1_000_000;
+const SMALL: usize = 100;
 const CLIENTS: usize = 10;
 
 fn with_heap(megabytes: usize) -> Builder {
@@ -47,7 +48,7 @@ fn data(bytes: usize) -> Bytes {
     vec![b'x'; bytes].into()
 }
 
-/// Creates a node of each size below `/t`, with names in this order.
+/// Creates `/t/00000`, `/t/00001` and so on with these data sizes, and returns their paths.
 fn create_nodes(client: &Client, sizes: &[usize]) -> Vec<String> {
     let paths: Vec<_> = (0..sizes.len()).map(|node| format!("/t/{node:05}")).collect();
     client.create("/t", b"").wait().unwrap();
@@ -110,7 +111,7 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
         }
     });
     let are_all_serving = servers.iter().all(|server| server.mode().is_ok_and(|mode| mode.is_some()));
-    assert!(are_all_serving, "{name}");
+    assert!(are_all_serving, "{name}: a server has stopped serving");
 }
 
 #[test]
@@ -153,14 +154,14 @@ impl Workload {
 fn unpredictable_sizes() -> Vec<(&'static str, Vec<usize>)> {
     // Ten clients read 40 MB each, which is more than the heap holds at once.
     const LARGE_NODES: usize = 40;
-    let mut at_random = vec![100; 3_000];
+    let mut at_random = vec![SMALL; 3_000];
     let mut rng = Rng::new(1);
     (0..LARGE_NODES).for_each(|_| at_random.insert(rng.below(at_random.len()), LARGE));
     vec![
-        ("large first", [vec![LARGE; LARGE_NODES], vec![100; 300]].concat()),
-        ("after some small ones", [vec![100; 300], vec![LARGE; LARGE_NODES]].concat()),
-        ("after many small ones", [vec![100; 10_000], vec![LARGE; LARGE_NODES], vec![100; 1_000]].concat()),
-        ("two runs", [vec![100; 2_000], vec![LARGE; LARGE_NODES / 2]].concat().repeat(2)),
+        ("large first", [vec![LARGE; LARGE_NODES], vec![SMALL; 300]].concat()),
+        ("after some small ones", [vec![SMALL; 300], vec![LARGE; LARGE_NODES]].concat()),
+        ("after many small ones", [vec![SMALL; 10_000], vec![LARGE; LARGE_NODES], vec![SMALL; 1_000]].concat()),
+        ("two runs", [vec![SMALL; 2_000], vec![LARGE; LARGE_NODES / 2]].concat().repeat(2)),
         ("at random", at_random),
     ]
 }
@@ -184,10 +185,10 @@ fn ten_clients_read_walk_cache_and_export_nodes_of_unpredictable_sizes() {
 
 #[test]
 #[ignore = "starts an ensemble; the nightly run has it"]
-fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
+fn an_ensemble_survives_ten_clients_rereading_nodes_that_have_grown() {
     let ensemble = with_heap(256).start_ensemble(3).unwrap();
     let writer = connect(&ensemble.connect_string());
-    let paths = create_nodes(&writer, &[100; 2_000]);
+    let paths = create_nodes(&writer, &[SMALL; 2_000]);
     let have_read = Barrier::new(CLIENTS);
     let have_grown = Barrier::new(CLIENTS);
 
@@ -212,7 +213,7 @@ fn ten_clients_read_nodes_again_that_have_grown_on_an_ensemble() {
 #[ignore = "moves 150 MB through JSON; the nightly run has it"]
 fn a_server_survives_the_export_of_150_large_nodes_after_small_ones() {
     let server = with_heap(1000).start().unwrap();
-    create_nodes(&connect(&server.connect_string()), &[vec![100; 300], vec![LARGE; 150]].concat());
+    create_nodes(&connect(&server.connect_string()), &[vec![SMALL; 300], vec![LARGE; 150]].concat());
 
     export_tree(&server.connect_string());
 }
@@ -222,7 +223,7 @@ fn a_server_survives_the_export_of_150_large_nodes_after_small_ones() {
 // with "Unreasonable length". `BulkWrites` avoids that by sizing its batches with the expanded ACL.
 #[test]
 #[ignore = "starts an ensemble; the nightly run has it"]
-fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {
+fn followers_accept_bulk_writes_from_a_client_with_many_identities() {
     let ensemble = with_heap(256).start_ensemble(3).unwrap();
     let client = connect(&ensemble.connect_string());
     for id in 0..30 {

@@ -314,7 +314,8 @@ fn next_line(from: &mut impl BufRead) -> String {
 /// Returns the command that runs a command line on a terminal, for a minute at most.
 ///
 /// `script` provides the terminal and starts a shell, which `exec` replaces with the program.
-/// Without `exec`, some shells would remain, and exit on Ctrl-C although the program continues.
+/// Without `exec`, some shells would stay as the program's parent, and Ctrl-C would end them even
+/// if the program handles it.
 pub(crate) fn terminal_command(line: &str) -> Command {
     let mut command = isolated_command("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);

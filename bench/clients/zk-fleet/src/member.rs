@@ -1,4 +1,5 @@
-//! One client of the workload `fleet`: a registration, a lock, a cache, and a call each second.
+//! One client of the `fleet` benchmark. It keeps a registration node, holds a lock, caches a tree,
+//! and reads or writes a node each second.
 
 use std::{
     sync::{

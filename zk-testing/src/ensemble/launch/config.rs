@@ -56,8 +56,8 @@ impl ServerConfig {
         &self.settings.env
     }
 
-    /// Returns the JAAS login configuration, if there is one. [`Self::system_properties`] name its
-    /// file to the server.
+    /// Returns the JAAS login configuration, if there is one. The server gets the path of that file
+    /// from [`Self::system_properties`].
     pub(crate) fn jaas(&self) -> Option<&str> {
         self.settings.jaas.as_deref()
     }

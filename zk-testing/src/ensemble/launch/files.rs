@@ -84,7 +84,7 @@ impl Files {
         fs::remove_dir_all(self.data())
     }
 
-    /// Opens the log to append to it, and returns its length.
+    /// Opens the log for appending. Returns the file and its current length.
     pub(crate) fn open_log(&self) -> io::Result<(File, u64)> {
         let log = File::options().create(true).append(true).open(self.log())?;
         let length = log.metadata()?.len();

@@ -6,10 +6,10 @@
 //! connect to itself. So ports are drawn at random from 15000 to 31999, which is below the default
 //! ephemeral range.
 //!
-//! Among test processes, each port is reserved by a UDP socket of the same number, which no other
-//! process can bind until this one ends. Otherwise a server that fails to get its port could be
-//! mistaken for running, because the server of another test answers there. A program without this
-//! convention can still take the port first. Then the start is tried again on other ports.
+//! Two test processes must not pick the same port, or one could mistake the other's server for its
+//! own. So a process reserves a TCP port by binding the UDP port of the same number until it exits.
+//! An unrelated program can still take the TCP port first, in which case the harness retries the
+//! start on other ports.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};

@@ -1,5 +1,5 @@
 //! Counts which outcomes and watch events occurred in the random comparison of the in-memory server
-//! with a real one. A full run fails unless all required ones did.
+//! with a real one. A full-length run of that comparison fails unless all required ones occurred.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -27,7 +27,7 @@ pub(crate) const OPERATIONS: &str = "operation and outcome";
 const MULTI_OPERATIONS: &str = "operation of a multi and outcome";
 const EVENTS: &str = "watch and event";
 const WATCH_REQUESTS: &str = "kind of watch asked for and outcome";
-const DAMAGES: &str = "damaged request and outcome";
+const DAMAGES: &str = "operation and kind of damage";
 pub(crate) const HANDSHAKES: &str = "handshakes";
 
 impl Coverage {
@@ -59,9 +59,10 @@ impl Coverage {
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
-            // A read-only server without local sessions refuses with a bare reply header.
+            // A read-only server without local sessions answers with only a reply header. The
+            // outcome is named after the error in that header, `NotReadOnly`.
             Some(answer) if answer.len() == HEADER_BYTES => "not read-only",
-            // The negotiated timeout is zero.
+            // Bytes 4 to 7 are the negotiated timeout, and zero means a refusal.
             Some(answer) if answer[4..8] == [0; 4] => "refused",
             Some(_) => "accepted",
         };
@@ -73,8 +74,8 @@ impl Coverage {
         self.count(OPERATIONS, op, "sent");
         let damage = match damage {
             Damage::None => return,
-            Damage::Truncate(_) => "cut",
-            Damage::FlipBits(..) => "flipped",
+            Damage::Truncate { .. } => "truncated",
+            Damage::FlipBits { .. } => "flipped",
             Damage::Append(_) => "lengthened",
         };
         self.count(DAMAGES, op, damage);
@@ -106,8 +107,8 @@ impl Coverage {
             };
             // In a failed multi, each operation before the failing one has an error result with the
             // code `Ok`. It was rolled back, so it must not count as applied.
-            let is_undone = result.header.op == OpCode::Error && err == ErrorCode::Ok;
-            self.count(MULTI_OPERATIONS, part, if is_undone { "undone".into() } else { outcome_name(err) });
+            let is_rolled_back = result.header.op == OpCode::Error && err == ErrorCode::Ok;
+            self.count(MULTI_OPERATIONS, part, if is_rolled_back { "rolled back".into() } else { outcome_name(err) });
         }
     }
 
@@ -118,7 +119,7 @@ impl Coverage {
         let path = event.path.as_deref().unwrap_or_default();
         if matches!(op, OpCode::SetWatches | OpCode::SetWatches2) {
             // When a client restores its watches, the server replays the events that it missed.
-            self.count(EVENTS, "catching up", event.event_type);
+            self.count(EVENTS, "replayed", event.event_type);
             return;
         }
         for watch in watches.filter(|watch| fires(watch, event.event_type, path)) {
@@ -227,16 +228,19 @@ const CREATE_OUTCOMES: [&str; 11] = [
     UNAUTHENTICATED,
 ];
 
-/// The outcomes of the operations inside a multi or a multiRead. "undone" means that the operation
-/// was rolled back because a later one failed.
+/// The outcomes of the operations inside a multi or a multiRead. An operation is "rolled back" if a
+/// later one fails.
 const REQUIRED_MULTI_OUTCOMES: [(&str, &[&str]); 9] = [
     ("create", &MULTI_CREATE_OUTCOMES),
     ("create2", &MULTI_CREATE_OUTCOMES),
-    ("createContainer", &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "undone", SKIPPED]),
-    ("createTTL", &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "undone", SKIPPED]),
-    ("delete", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "NotEmpty", "undone", SKIPPED]),
-    ("setData", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "undone", SKIPPED]),
-    ("check", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "undone", SKIPPED]),
+    (
+        "createContainer",
+        &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "rolled back", SKIPPED],
+    ),
+    ("createTTL", &["Ok", "BadArguments", "NoNode", "NoAuth", "NodeExists", "InvalidAcl", "rolled back", SKIPPED]),
+    ("delete", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "NotEmpty", "rolled back", SKIPPED]),
+    ("setData", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "rolled back", SKIPPED]),
+    ("check", &["Ok", "BadArguments", "NoNode", "NoAuth", "BadVersion", "rolled back", SKIPPED]),
     ("getData", &["Ok", "NoNode", "NoAuth"]),
     ("getChildren", &["Ok", "NoNode", "NoAuth"]),
 ];
@@ -252,17 +256,17 @@ const MULTI_CREATE_OUTCOMES: [&str; 9] = [
     "NodeExists",
     "NoChildrenForEphemerals",
     "InvalidAcl",
-    "undone",
+    "rolled back",
     SKIPPED,
 ];
 
-/// The events that each kind of watch can get.
+/// The events that each kind of watch can get, and those that `setWatches` can replay.
 const REQUIRED_EVENTS: [(&str, &[&str]); 5] = [
     ("data", &["node created", "node deleted", "node data changed"]),
     ("children", &["node deleted", "node children changed"]),
     ("persistent", &["node created", "node deleted", "node data changed", "node children changed"]),
     ("persistent recursive", &["node created", "node deleted", "node data changed"]),
-    ("catching up", &["node created", "node deleted", "node data changed", "node children changed"]),
+    ("replayed", &["node created", "node deleted", "node data changed", "node children changed"]),
 ];
 
 const WATCHER_TYPES: [&str; 6] = ["children", "data", "any", "persistent", "persistent recursive", "unknown"];
@@ -312,7 +316,7 @@ pub(crate) fn rare_required_outcomes(coverage: &Coverage, version: Version) -> V
         let has_body = !matches!(op, "whoAmI" | "ping" | "closeSession");
         if has_body {
             // "flipped" is not required, because the generator flips bits only in some requests.
-            require(DAMAGES, op, &["cut", "lengthened"]);
+            require(DAMAGES, op, &["truncated", "lengthened"]);
         }
     }
     require(HANDSHAKES, "handshake", &["accepted", "refused", "hung up"]);

@@ -76,7 +76,7 @@ fn compare_paths(servers: &mut ServerPair) {
 }
 
 fn sample_paths() -> Vec<Option<Text>> {
-    let initial = ["/", "", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/x"];
+    let root_and_built_in = ["/", "", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/x"];
     let malformed = [" ", "\t/ ", "p", "p/q", "/p/", "//", "//p", "/p//q", "/p/./q", "/p/.", "/p/..", "/./q", "/p\0"];
     // The parent is persistent (`/p`), ephemeral (`/p/e`), missing, or the root.
     let by_parent_kind = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
@@ -92,7 +92,7 @@ fn sample_paths() -> Vec<Option<Text>> {
         b"/a\xE2\x82",                // two of three bytes
         b"/\xF4\x90\x80\x80",         // above U+10FFFF
     ];
-    let mut paths: Vec<_> = initial.into_iter().chain(malformed).chain(by_parent_kind).map(text).collect();
+    let mut paths: Vec<_> = root_and_built_in.into_iter().chain(malformed).chain(by_parent_kind).map(text).collect();
     paths.extend(characters.map(|character| text(&format!("/p/{character}"))));
     paths.extend(not_utf_8.map(|bytes| Some(Text::from_wire(Bytes::from_static(bytes)))));
     paths.push(None);
@@ -100,7 +100,7 @@ fn sample_paths() -> Vec<Option<Text>> {
     paths
 }
 
-/// Creates nodes with every mode by every operation, alone and in a multi.
+/// Sends each create opcode with each mode, alone and in a multi.
 fn compare_modes(servers: &mut ServerPair) {
     let mut creates = Vec::new();
     // Modes 0 to 6 are valid.
@@ -108,7 +108,7 @@ fn compare_modes(servers: &mut ServerPair) {
         for op in [OpCode::Create, OpCode::Create2, OpCode::CreateContainer] {
             creates.push((op, create_body("/mode", mode)));
         }
-        // A negative TTL with a non-TTL mode breaks a real server for good, so it is left out.
+        // Skip a negative TTL with a non-TTL mode, because a real server never recovers from it.
         for ttl in [-1, 0, 1_000_000, MAX_TTL_MS, MAX_TTL_MS + 1].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl())
         {
             let request = CreateTtlRequest { path: text("/mode"), data: None, acl: Some(Acl::open()), mode, ttl };
@@ -195,17 +195,17 @@ fn sample_acls(servers: &ServerPair) -> Vec<Vec<Acl>> {
     for (scheme, ids) in ids {
         acls.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
     }
-    // Releases after 3.9.3 accept IPv6 (ZOOKEEPER-4240), unlike the in-memory server. So IPv6 is
-    // only compared before 3.9.
+    // Releases after 3.9.3 accept IPv6 (ZOOKEEPER-4240), unlike the in-memory server. `Version`
+    // does not distinguish patch releases, so skip IPv6 for all of 3.9.
     if servers.memory.options().version < zk_testing::server::Version::V3_9 {
         acls.push(vec![Acl::ip(Perms::READ, "::1")]);
     }
     acls.push(vec![entry(Perms::ALL, None, Some("x"))]);
     for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
         acls.push(vec![entry(Perms::ALL, scheme, None)]);
-        // A server removes duplicates before it validates entries, and that comparison fails on a
-        // null id. So also send the null id after another entry, with the same permissions and with
-        // different ones.
+        // Before a server validates an ACL, it checks the entries for duplicates, and a null id can
+        // make that check fail. To reach the check, put another entry first: once with the same
+        // permissions, and once with different ones.
         for perms in [Perms::READ, Perms::WRITE] {
             acls.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
         }
@@ -247,8 +247,9 @@ const MALFORMED_BODIES: [&[u8]; 6] = [
 
 fn compare_malformed_requests(servers: &mut ServerPair) {
     use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
-    // Sends `bytes` as the whole body of `op`. `Action::Connect` opens a new session only if the
-    // client has no connection, as when the previous request made the server close it.
+    // Sends `bytes` as the whole body of `op`, by appending them to an empty body.
+    // `Action::Connect` opens a new session only if the client has no connection, as when the
+    // previous request made the server close it.
     let mut send = |op, bytes: &[u8]| {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
         servers
@@ -262,8 +263,8 @@ fn compare_malformed_requests(servers: &mut ServerPair) {
     // Send malformed bodies for the ordinary operations. Skip those that open, authenticate or
     // close a session. Also skip `check`, which was sent above, and `deleteContainer`, which the
     // in-memory server deliberately refuses.
-    let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
-    for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
+    let skipped_ops = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
+    for op in OpCode::NAMED.iter().filter(|op| !skipped_ops.contains(op)) {
         for body in MALFORMED_BODIES {
             send(*op, body);
         }
@@ -281,7 +282,8 @@ fn compare_malformed_requests(servers: &mut ServerPair) {
     }
 }
 
-/// Sends the longest frame, invalid frames, and four-letter words that are not allowed.
+/// Sends the longest frame, invalid frames, and four-letter words. `ruok` is on the whitelist,
+/// `stat` and `isro` are not, and `nono` does not exist.
 fn compare_frames(servers: &mut ServerPair) {
     // Pads a request to exactly the limit. Its header (8), path (5) and watch flag (1) take 14
     // bytes.

@@ -1,10 +1,10 @@
 //! Sends the same random operations to an in-memory server and to a real one, and compares every
 //! field of every reply and every event.
 //!
-//! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
-//! The in-memory server imitates its release. A full run has 20,000 operations on a few new pairs
-//! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` adds a second run
-//! with that seed. `ZOOKEEPER_RANDOM_OPERATIONS` sets the length of both.
+//! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses Debian's package. The
+//! in-memory server imitates the real one's release. A full run has 20,000 operations on a few new
+//! pairs of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` adds a second
+//! run with that seed. `ZOOKEEPER_RANDOM_OPERATIONS` sets the length of both.
 //!
 //! At the end, the test prints how often each operation had each outcome, and each kind of watch
 //! got each event. A full run fails if a required combination never occurred. If the servers
@@ -70,7 +70,7 @@ fn run(seed: u64, operations: usize) {
     println!("seed {seed}, {operations} operations");
     let mut coverage = Coverage::default();
     let mut version = Version::default();
-    let mut all_settings = Settings::all();
+    let mut all_settings = Settings::for_random_runs();
     let is_full_run = operations >= FULL_RUN_OPERATIONS;
     if !is_full_run {
         // Starting more servers would take longer than the operations.
@@ -134,5 +134,5 @@ fn shrink_and_panic(settings: &Settings, seed: u64, steps: &[Step], difference: 
 
 fn env_number(variable: &str) -> Option<u64> {
     let value = env::var(variable).ok()?;
-    Some(value.parse().unwrap_or_else(|_| panic!("{variable} is no number: {value}")))
+    Some(value.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {value}")))
 }

@@ -1,9 +1,9 @@
 //! Formats the frames of a server as text, so that the in-memory server and a real one can be
 //! compared line by line. Values that legitimately differ between servers are normalized.
 //!
-//! Session ids become numbers in the order of creation, zxids lose a fixed offset, and unordered
-//! lists are sorted. `ctime` and `mtime` are left out; the only check is that one zxid always comes
-//! with the same time.
+//! Session ids become numbers in the order of creation, a fixed offset is subtracted from zxids,
+//! and unordered lists are sorted. `ctime` and `mtime` are left out; the only check is that one
+//! zxid always comes with the same time.
 
 use std::{collections::HashMap, fmt::Write};
 
@@ -19,7 +19,7 @@ pub(crate) const EVENT_XID: i32 = -1;
 
 #[derive(Default)]
 pub(crate) struct Normalizer {
-    /// How many transactions this server was ahead of the other one when the comparison began.
+    /// How many transactions this server was ahead of the in-memory one when the comparison began.
     zxid_offset: i64,
     /// The number of each session, by its id.
     sessions: HashMap<i64, usize>,
@@ -85,7 +85,7 @@ impl Normalizer {
         if zxid > self.zxid_offset { zxid - self.zxid_offset } else { zxid }
     }
 
-    /// Returns this server's zxid for the normalized zxid of a transaction of the comparison.
+    /// Converts a normalized zxid back to this server's zxid, by adding the offset.
     pub(crate) fn server_zxid(&self, zxid: i64) -> i64 {
         self.zxid_offset + zxid
     }

@@ -102,8 +102,9 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
         Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };
     let Zxid(last_zxid) = probe.call(OpCode::Delete, &request).header.zxid;
-    // `create_nodes` will open a session on both servers, which takes a zxid on the in-memory one.
-    // A local session on the real server takes none, which reduces the offset by one.
+    // `create_nodes` will open a session on both servers. That advances the in-memory server's zxid
+    // to 1. If sessions are local, the real server stays at `last_zxid`, because creating a local
+    // session is not a transaction.
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let server_seed = 0;
     let memory = Server::new(Settings::Default.options(real), server_seed);

@@ -24,7 +24,7 @@ const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60_000);
 pub(crate) const LONG_TIMEOUT_MS: i32 = 30_000_000;
 
 /// The super user's password is `test`.
-const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settings {
@@ -44,7 +44,7 @@ pub(crate) enum Settings {
 impl Settings {
     /// Returns the settings of the random comparison, one for each pair of servers. `EdgeCases` and
     /// `Timers` have tests of their own. `Default` runs twice, with different seeds.
-    pub(crate) fn all() -> Vec<Self> {
+    pub(crate) fn for_random_runs() -> Vec<Self> {
         vec![Self::Default, Self::Quotas, Self::SmallRequests, Self::RequiredAuth, Self::Default]
     }
 
@@ -52,8 +52,10 @@ impl Settings {
     pub(crate) fn start(self, reply_timeout: Duration) -> (ensemble::Server, ServerPair) {
         let real = self.configure(ensemble::Builder::new()).start().expect("a real server starts");
         let options = self.options(&real);
-        // The zeros are the in-memory server's seed, and the offset between the servers' zxids.
-        let servers = ServerPair::new(Server::new(options, 0), real.address(), 0, reply_timeout);
+        let seed = 0;
+        // Both servers are new, so their zxids are equal.
+        let zxid_offset = 0;
+        let servers = ServerPair::new(Server::new(options, seed), real.address(), zxid_offset, reply_timeout);
         (real, servers)
     }
 
@@ -61,7 +63,7 @@ impl Settings {
     /// `system_property` passes an option to its JVM.
     pub(crate) fn configure(self, builder: ensemble::Builder) -> ensemble::Builder {
         let builder = builder
-            .super_digest(SUPER)
+            .super_digest(SUPER_DIGEST)
             .max_session_timeout(MAX_SESSION_TIMEOUT)
             .system_property("znode.container.checkIntervalMs", FOREVER.as_millis().to_string());
         match self {
@@ -82,18 +84,18 @@ impl Settings {
 
     /// Returns the same settings for an in-memory server that imitates the release of `real`.
     pub(crate) fn options(self, real: &ensemble::Server) -> Options {
-        let release = release(real);
+        let (minor, patch) = minor_and_patch(real);
         let mut options = Options::default();
-        options.version = match release {
-            (0..=4, _) => Version::V3_4,
-            (5, _) => Version::V3_5,
-            (6..=8, _) => Version::V3_8,
-            (9.., _) => Version::V3_9,
+        options.version = match minor {
+            0..=4 => Version::V3_4,
+            5 => Version::V3_5,
+            6..=8 => Version::V3_8,
+            9.. => Version::V3_9,
         };
         // Since 3.9.6, a client that reconnects is not told of changes to nodes that it may not
         // read.
-        options.withhold_replayed_events = release >= (9, 6);
-        options.super_digest = Some(SUPER.into());
+        options.withhold_replayed_events = (minor, patch) >= (9, 6);
+        options.super_digest = Some(SUPER_DIGEST.into());
         options.max_session_timeout = Some(MAX_SESSION_TIMEOUT);
         options.container_check_interval = FOREVER;
         match self {
@@ -118,7 +120,7 @@ impl Settings {
 
 /// Returns `(minor, patch)` of a real server, such as `(8, 4)` for 3.8.4. Assumes 3.9.0 if the
 /// version cannot be parsed.
-fn release(real: &ensemble::Server) -> (u8, u8) {
+fn minor_and_patch(real: &ensemble::Server) -> (u8, u8) {
     let status = real.four_letter("srvr").expect("a real server reports its version");
     let version = status.strip_prefix("Zookeeper version: 3.").unwrap_or_default();
     let mut numbers = version.split(['.', '-', ',']).map_while(|number| number.parse().ok());

@@ -42,6 +42,7 @@ pub(crate) struct Handshake {
     pub(crate) protocol_version: i32,
     pub(crate) session: RequestedSession,
     pub(crate) timeout_ms: i32,
+    /// `None` omits the flag, as old clients do.
     pub(crate) read_only: Option<bool>,
     /// The number of transactions that the client claims to have seen beyond the server's last one.
     /// With `None`, it sends zxid 0, like a client that has never connected.
@@ -104,17 +105,24 @@ pub(crate) enum Body {
 #[derive(Clone, Debug)]
 pub(crate) enum Damage {
     None,
-    /// Keeps only this many thousandths of the body.
-    Truncate(usize),
-    /// XORs one byte with a mask. The first field is its position, in thousandths of the body.
-    FlipBits(usize, u8),
+    /// Keeps only the start of the body: 500 keeps the first half.
+    Truncate {
+        kept_per_mille: usize,
+    },
+    /// XORs one byte with `mask`. Position 500 is the middle of the body.
+    FlipBits {
+        position_per_mille: usize,
+        mask: u8,
+    },
     Append(Vec<u8>),
 }
 
 impl Body {
-    /// Encodes the body, and then applies `damage`. Versions come from the in-memory `server`. The
-    /// receiver has the same nodes, but it may be the real server, with a different last zxid. So
-    /// `zxid_offset`, the difference between the two, is added to each zxid in the request.
+    /// Encodes the body for one of the two servers, and then applies `damage`.
+    ///
+    /// Node versions are the same on both, so they are always looked up in the in-memory `server`.
+    /// Zxids may differ: `zxid_offset` is how far the receiver is ahead of the in-memory server,
+    /// and is added to each zxid in the request.
     pub(crate) fn encoded(&self, op: OpCode, damage: &Damage, server: &Server, zxid_offset: i64) -> BytesMut {
         let mut bytes = BytesMut::new();
         let out = &mut Encoder::new(&mut bytes);
@@ -130,12 +138,12 @@ impl Body {
         }
         match damage {
             Damage::None => {}
-            Damage::Truncate(left) => bytes.truncate(bytes.len() * left / 1000),
-            Damage::FlipBits(position, bits) => {
+            Damage::Truncate { kept_per_mille } => bytes.truncate(bytes.len() * kept_per_mille / 1000),
+            Damage::FlipBits { position_per_mille, mask } => {
                 let undamaged = bytes.clone();
-                let position = bytes.len() * position / 1000;
+                let position = bytes.len() * position_per_mille / 1000;
                 if let Some(byte) = bytes.get_mut(position) {
-                    *byte ^= bits;
+                    *byte ^= mask;
                 }
                 // Undo a flip that hits a known difference: the in-memory server refuses a list
                 // length below −1, while real servers read an empty list.
@@ -245,9 +253,9 @@ impl Version {
         match self {
             Self::Any => -1,
             Self::Absolute(version) => version,
-            Self::Relative(more) => {
+            Self::Relative(offset) => {
                 let node = path.as_ref().and_then(|path| server.node(path));
-                node.map_or(0, |node| version_of(&node.stat)).wrapping_add(more)
+                node.map_or(0, |node| version_of(&node.stat)).wrapping_add(offset)
             }
         }
     }

@@ -26,7 +26,7 @@ use crate::memory_random::{
     step::{Action, Body, Damage, Handshake, RequestedSession, Step, Version, auth_packet, zxid_before},
 };
 
-const HEADER_BYTES: usize = 8;
+const REQUEST_HEADER_BYTES: usize = 8;
 
 const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
@@ -62,9 +62,8 @@ const UNAUTHENTICATED_OPS: [OpCode; 25] = [
 
 pub(crate) struct StepGenerator {
     rng: Rng,
-    /// Whether the real server is an ensemble member without a quorum. Its refusals overtake other
-    /// replies, so no requests are pipelined. Its `/zookeeper/config` lists the ensemble, so `path`
-    /// avoids that node.
+    /// Whether the real server is an ensemble member without a quorum. No requests are pipelined
+    /// then, because such a server may refuse a write before it answers an earlier read.
     pub(crate) has_lost_quorum: bool,
     current_client: usize,
 }
@@ -128,7 +127,7 @@ impl StepGenerator {
     fn invalid_frame(&mut self, server: &Server) -> Vec<u8> {
         let longest = i32::try_from(server.options().jute_max_buffer).unwrap_or(i32::MAX);
         let len: i32 = self.rng.pick(&[-1, i32::MIN, i32::MAX, longest + 1, 0, 1, 7]);
-        let body = vec![0; usize::try_from(len).unwrap_or(0).min(HEADER_BYTES)];
+        let body = vec![0; usize::try_from(len).unwrap_or(0).min(REQUEST_HEADER_BYTES)];
         [&len.to_be_bytes()[..], &body].concat()
     }
 
@@ -139,7 +138,8 @@ impl StepGenerator {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"alice:secret")));
         }
         let op = if lacks_required_auth { self.rng.pick(&UNAUTHENTICATED_OPS) } else { self.operation(server) };
-        // Random ACLs lock clients out of nodes, so client 0 sometimes opens them again.
+        // Random ACLs lock clients out of nodes, so client 0 sometimes restores an open ACL instead
+        // of sending `op`.
         if self.current_client == 0 && !lacks_required_auth && self.rng.chance(15) {
             return self.reset_acl(server);
         }
@@ -254,7 +254,7 @@ impl StepGenerator {
         ];
         let invalid_ops = [OpCode::GetData, OpCode::SetAcl, OpCode::Exists, OpCode::Sync, OpCode::GetAcl];
         let mut parts = self.multi_parts(server, &weights, &invalid_ops);
-        // 3.8 fails half-way at a null path, and leaves a gap in the transaction numbers.
+        // A real 3.8 server aborts a multi at a null path, and leaves a gap in its zxids.
         if server.options().version == server::Version::V3_8 {
             parts.retain(|(_, part)| !part.has_null_path());
         }
@@ -288,6 +288,7 @@ impl StepGenerator {
     /// Draws a path. `None` is the protocol's null string, which is sent like any other path.
     fn path(&mut self, server: &Server) -> Option<Text> {
         let path = choices::path(&mut self.rng, server)?;
+        // Only the real server lists an ensemble in `/zookeeper/config`, so send null instead.
         if self.has_lost_quorum && &*path == choices::CONFIG {
             return None;
         }
@@ -384,12 +385,13 @@ impl StepGenerator {
             (2, i64::MAX),
             (2, i64::MIN),
         ]);
-        // A negative TTL with a non-TTL mode breaks a real server for good.
+        // A real server never recovers from a negative TTL with a non-TTL mode.
         let ttl = if mode.has_ttl() { ttl } else { ttl.max(0) };
         CreateTtlRequest { path, data, acl: choices::random_acl(&mut self.rng), mode, ttl }
     }
 
-    /// Prefers the watches that `session` has.
+    /// Draws the body of a `checkWatches` or `removeWatches`. It usually names the path of an
+    /// existing watch, preferably one of `session`.
     fn check_or_remove_watches(&mut self, server: &Server, session: Option<SessionId>) -> Body {
         use WatcherType::*;
         let mut watches = server.watches();
@@ -458,8 +460,8 @@ impl StepGenerator {
         auth_packet(scheme, secret)
     }
 
-    /// Draws a request that opens a node to all clients again, or that gives the client the right
-    /// to do so.
+    /// Draws a `setACL` that opens a node to all clients. Sometimes authenticates as the super user
+    /// instead, so that later `setACL`s are permitted.
     fn reset_acl(&mut self, server: &Server) -> (OpCode, Body) {
         if self.rng.chance(20) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"super:test")));
@@ -469,27 +471,29 @@ impl StepGenerator {
         (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
     }
 
-    /// Draws how to corrupt the encoded body, if at all. Positions are in thousandths of its
-    /// length.
+    /// Draws how to corrupt the encoded body, if at all.
     fn damage(&mut self, op: OpCode, body: &Body) -> Damage {
-        // Bits are not flipped in three cases. In `createTTL`, some modes and TTLs break a real
-        // server for good. In a multi, it is undefined which of several errors is reported. And
-        // quota limits must stay numbers.
+        // Do not flip bits in:
+        // * a `createTTL`, because a real server never recovers from some modes and TTLs;
+        // * a multi, because it is undefined which of several errors is reported;
+        // * a quota definition, because its limits must stay numbers.
         let may_flip =
             !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA_DEFINITION_ROOT);
         match self.rng.below(100) {
             // A real server may abort some invalid multis without a rollback. Do not damage them.
             _ if body.may_fail_midway() => Damage::None,
-            0..2 => Damage::Truncate(self.rng.below(1000)),
-            2..4 if may_flip => Damage::FlipBits(self.rng.below(1000), 1 << self.rng.below(7)),
+            0..2 => Damage::Truncate { kept_per_mille: self.rng.below(1000) },
+            2..4 if may_flip => {
+                Damage::FlipBits { position_per_mille: self.rng.below(1000), mask: 1 << self.rng.below(7) }
+            }
             4..6 => Damage::Append(vec![0xAB; self.rng.below(9)]),
             _ => Damage::None,
         }
     }
 }
 
-/// Returns the path that replaces null in persistent watches. With such a watch on null, a real
-/// server can never remove the connection.
+/// Returns the path to send instead of null in a persistent watch. A real server cannot clean up a
+/// connection that has a persistent watch on the null path.
 fn substitute_for_null() -> Option<Text> {
     Some(Text::from("/a"))
 }
@@ -504,23 +508,24 @@ fn must_run_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair
     let options = servers.memory.options();
     // Requests that end the connection, or are answered out of order. Outside a multi, 3.9 refuses
     // `Check` as unimplemented, and older servers do not answer it if it succeeds.
-    let ends_or_reorders =
+    let disconnects_or_reorders =
         matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
-    // Real servers check ACLs and quotas before earlier requests are applied.
-    let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
+    // A real server checks ACLs and quotas before it has applied earlier pipelined requests. A
+    // request that follows a change to either could thus be checked against the old state.
+    let may_change_acl_or_quota = op == SetAcl || (options.enforce_quota && may_affect_quota(body, damage));
     // A server also closes the connection if authentication is missing, or a frame is too long.
     let lacks_required_auth = !options.required_auth.is_empty() && !servers.has_auth(client);
     // Only the body's length matters here, so any zxid offset will do.
     let zxid_offset = 0;
     let body_bytes = body.encoded(op, damage, &servers.memory, zxid_offset).len();
-    let is_too_long = body_bytes + HEADER_BYTES > options.jute_max_buffer;
+    let is_too_long = body_bytes + REQUEST_HEADER_BYTES > options.jute_max_buffer;
     // After a multi that fails midway, or a `createContainer` with an ephemeral mode, pipelined
     // requests could see a state that a real server never commits.
-    ends_or_reorders
+    let exposes_uncommitted_state = || body.may_fail_midway() || body.is_ephemeral_container(op);
+    disconnects_or_reorders
         || is_too_long
-        || is_checked_early
-        || body.may_fail_midway()
-        || body.is_ephemeral_container(op)
+        || may_change_acl_or_quota
+        || exposes_uncommitted_state()
         || lacks_required_auth
 }
 

@@ -40,8 +40,8 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::PersistentRecursive };
     servers.compare_request(WATCHER, OpCode::AddWatch, Body::AddWatch(watch));
 
-    // Session expiry. The session gets its short timeout by a reconnect after its last request, so
-    // that it cannot expire too early.
+    // Session expiry. The owner creates its node with a long session timeout, so that the session
+    // cannot expire too early. It then reconnects to negotiate a timeout of 1 s.
     servers.compare_request(OWNER, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
     servers.compare_action(OWNER, Action::Disconnect);
     // Sessions are numbered in the order of creation, which here matches the client numbers.
@@ -83,8 +83,8 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     let (_real, mut servers) = Settings::Default.start(REPLY_TIMEOUT);
     // First, the answers of servers that have no watches or ephemeral nodes yet.
     for word in ["wchs", "wchc", "wchp", "dump"] {
-        // Repeated lines are removed, because `dump` has one for each expiry time of an earlier
-        // connection.
+        // `dump` prints one line per connection expiry time, and their number varies. These lines
+        // are equal once numbers are masked, so compare without duplicates.
         compare(&mut servers, word, distinct_masked_lines);
     }
 
@@ -103,7 +103,8 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     }
     // For these words, most values depend on the machine, so mainly the keys are compared.
     compare(&mut servers, "conf", |text| keys(text).collect());
-    // The heading, the version and the host name. The in-memory server lacks Java's properties.
+    // Compare only the first three lines: the heading, the version and the host name. The in-memory
+    // server lacks Java's properties.
     compare(&mut servers, "envi", |text| keys(text).take(3).collect());
     compare(&mut servers, "mntr", comparable_metrics);
 }

@@ -39,14 +39,14 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The node that changes all the time.
 pub(super) const BUSY: &str = "/busy";
 
-/// After so many events, a loop's input is steady.
+/// How many watch events a test waits for, to be sure that they keep arriving.
 pub(super) const WARM_UP_EVENTS: u32 = 5;
 
-/// The work of a slow loop for each event. The next event arrives meanwhile.
+/// How long handling an event blocks the loop. The next event arrives during that time.
 const WORK_PER_EVENT: Duration = Duration::from_millis(5);
 
-/// A loop that handles this many events before it sends a request has starved it. A correct loop
-/// needs about twenty; the rest allows for a busy machine.
+/// A loop that handles this many events before it sends a request has starved the request. A
+/// correct loop handles about twenty; the higher limit allows for a busy machine.
 pub(super) const STARVATION_LIMIT: u32 = 500;
 
 /// Starts a client whose loop runs in another thread until the client has ended.
@@ -95,13 +95,14 @@ const LOOPS: &[(&str, StartClient)] = &[
 ];
 
 fn spawn_loop_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) -> Client {
-    let (client, driver) = Builder::new(servers).unwrap().session_timeout(session_timeout).build([7; 32]);
+    let seed = [7; 32];
+    let (client, driver) = Builder::new(servers).unwrap().session_timeout(session_timeout).build(seed);
     let loop_client = client.clone();
     thread::spawn(move || run(loop_client, driver));
     client
 }
 
-/// The loop of the documentation of [`MioDriver`].
+/// Runs the loop that the documentation of [`MioDriver`] shows.
 fn run_mio_driver(driver: Driver) {
     let mut poll = mio::Poll::new().unwrap();
     let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap()));
@@ -132,7 +133,7 @@ impl BusyNodeWriter {
         Self(client)
     }
 
-    /// Causes an event, and takes the time of [`WORK_PER_EVENT`].
+    /// Writes to the node, which fires its watches, and then sleeps for [`WORK_PER_EVENT`].
     pub(super) fn trigger_event(&self) {
         block_on(self.0.set_data(BUSY, b"").send()).unwrap();
         thread::sleep(WORK_PER_EVENT);
@@ -155,6 +156,7 @@ impl Wake for FloodingWaker {
         }
         let waker = Waker::from(self.clone());
         let mut watcher = self.watcher.lock().unwrap();
+        // Count the queued events. The last poll is pending, which registers this waker again.
         while pin!(watcher.changed()).poll(&mut Context::from_waker(&waker)).is_ready() {
             self.events.fetch_add(1, SeqCst);
         }
@@ -207,17 +209,18 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let check = |name: &str, start: StartClient| {
         let client = start(&server.connect_string(), Duration::from_secs(2));
-        let held = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
+        let guard = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
         let (unblock, blocked) = mpsc::channel::<()>();
         // The task runs in the client's loop, and blocks that loop until `unblock` is dropped.
         client.spawn(|_| async move { _ = blocked.recv() });
 
         // Without heartbeats the session expires, and another client gets the lock. By then the
-        // first guard must report the loss.
+        // first guard must report the loss. The loss is `Presumed`, because the blocked client
+        // infers it from the time alone.
         let successor = zk_blocking::connect(&server.connect_string()).unwrap();
         let _next = block_on_with_timeout(name, Lock::new(&successor, &format!("/{name}")).unwrap().acquire()).unwrap();
 
-        assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed), "{name}");
+        assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{name}");
         drop(unblock);
         block_on_with_timeout(name, client.close());
     };

@@ -19,7 +19,8 @@ use zk_testing::TestServer;
 use super::{assert_no_sessions_or_nodes, mio_loop, refusing_address};
 
 /// Runs the service while `test` visits it, and closes its client afterwards.
-/// The client must look up the name of its server, and skip another that refuses.
+/// The connect string makes the client resolve `localhost`, and skip an address that refuses
+/// connections.
 fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
     let server = TestServer::start().unwrap();
     let servers = &format!("{},localhost:{}", refusing_address(), server.port());

@@ -30,10 +30,10 @@ fn every_snippet_of_a_page_is_in_its_example() {
         let examples: Vec<_> = sources.iter().map(|source| lines(&read(source))).collect();
         let snippets = snippets(&read(&format!("docs/embedding/{name}")));
 
-        assert!(snippets.len() >= 2, "{name} shows code");
+        assert!(snippets.len() >= 2, "{name} has fewer than two snippets");
         for snippet in snippets {
             let is_shown = examples.iter().any(|example| example.windows(snippet.len()).any(|part| part == snippet));
-            assert!(is_shown, "{name} shows what is not in the example:\n{}", snippet.join("\n"));
+            assert!(is_shown, "{name} has a snippet that is in none of its examples:\n{}", snippet.join("\n"));
         }
     }
 }
@@ -53,7 +53,7 @@ fn every_page_is_checked_and_linked_from_the_index() {
 }
 
 /// The most lines that the loop of an example may take, without comments and blank lines.
-const LOOP_LINES: usize = 50;
+const MAX_LOOP_LINES: usize = 50;
 
 #[test]
 fn the_part_of_an_example_that_users_copy_stays_short() {
@@ -70,11 +70,13 @@ fn the_part_of_an_example_that_users_copy_stays_short() {
         let text = read(example);
         // Two marker comments split an example. Users copy "the loop's part", which drives the
         // client.
-        let part =
-            text.split_once("// The loop's part.").unwrap_or_else(|| panic!("{example} marks the loop's part")).1;
+        let part = text
+            .split_once("// The loop's part.")
+            .unwrap_or_else(|| panic!("{example} lacks the marker of the loop's part"))
+            .1;
         let count = code_lines(part.split("// The program's part.").next().unwrap_or_default());
 
-        assert!(count <= LOOP_LINES, "the loop's part of {example} has {count} lines");
+        assert!(count <= MAX_LOOP_LINES, "the loop's part of {example} has {count} lines");
     }
 }
 

@@ -23,7 +23,8 @@ use super::{
     frame_loop, no_std, one_thread,
 };
 
-/// Returns a session that watches [`BUSY`], a node that another client keeps changing.
+/// Returns a session that watches [`BUSY`], a node that another client keeps changing. The reply to
+/// the `AddWatch` request carries `tag`.
 fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
     let config = Config::from(server.connect_string().parse::<ConnectString>().unwrap());
     let any_seed = [7; 32];
@@ -45,7 +46,7 @@ fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, 
         }
         // The only other reply is that to `AddWatch`, which starts the chain of events.
         Event::Reply { .. } | Event::Watch { .. } => {
-            assert!(events < STARVATION_LIMIT, "the request is not sent");
+            assert!(events < STARVATION_LIMIT, "watch events have starved the request");
             events += 1;
             if events == WARM_UP_EVENTS {
                 session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
@@ -89,16 +90,16 @@ fn the_frame_loop_writes_under_steady_input() {
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
     // The example is a game that keeps publishing the position of a piece. Create the piece's node.
     frame_loop::create_piece(&mut network.session).unwrap();
-    // The game has no tag for `AddWatch`, so this request borrows `Publish`, and its reply counts
-    // as one published position.
+    // The game's tag type, `Request`, has no variant for `AddWatch`, so tag it as `Publish`. As a
+    // side effect, its reply adds one to `game.published`.
     network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
 
-    // The game writes from the start, so there is no warm-up. The constant only sets the length.
-    let positions_to_publish = WARM_UP_EVENTS;
+    // Each `turn` is one frame of the game, and a new watch event arrives before each.
+    let positions_to_publish = 5;
     let mut frames = 0;
     while game.published < positions_to_publish {
         frames += 1;
-        assert!(frames < STARVATION_LIMIT, "the positions are not sent");
+        assert!(frames < STARVATION_LIMIT, "watch events have starved the writes");
         writer.trigger_event();
         let session_end = network.turn(&mut game).unwrap();
         assert_eq!(session_end, None);

@@ -62,7 +62,7 @@ impl Tap {
     pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let fault = injection.fault;
         let Some(GrantedSession { id: session, timeout }) = self.granted else {
-            // No other fault is injected before a client has a session.
+            // Before a client has a session, the only possible fault is `Fault::Outage`.
             return self.begin_outage(server, now);
         };
         if fault == Fault::Outage {
@@ -72,6 +72,8 @@ impl Tap {
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
         let silence = now.saturating_since(link.last_received);
+        // Until the client has recovered, its polling does not count towards the run's limit on
+        // the number of places to inject faults.
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
         self.record_duration(fault, timeout, tick, silence);
 
@@ -99,8 +101,9 @@ impl Tap {
             Fault::Leftover => {
                 self.cut_off_client(Outage { until: expired_at, is_silent: false });
                 self.peer.fault_state().unresumable_session = Some(session);
-                // The old session must still exist when the client reconnects, which may be some
-                // time after the outage. So postpone its expiry.
+                // The server must still have the old session when the client reconnects, which may
+                // be some time after the outage. So postpone its expiry: `renew_session` restarts
+                // the session's timeout at the given time.
                 server.renew_session(session, expired_at + timeout);
             }
             Fault::Crashed => {
@@ -121,13 +124,14 @@ impl Tap {
     /// seen, because ZooKeeper never takes a session back to an older state.
     fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
         let last_seen = self.peer.fault_state().last_seen_zxid;
+        // `recent_changes` yields the newest change first.
         let second_newest = recent_changes(server, last_seen).nth(1).unwrap_or(last_seen);
         let visible_zxid = if variant == Variant::OneChangeBehind { second_newest } else { last_seen };
         server.fall_behind(session, visible_zxid);
     }
 
-    /// Makes the cluster refuse its clients. The server keeps running, and so expires their
-    /// sessions.
+    /// Starts `Fault::Outage`: the cluster refuses its clients. The server keeps running, and so
+    /// expires their sessions.
     fn begin_outage(&mut self, server: &Server, now: Instant) {
         let timeout = self.longest_session_timeout(server);
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
@@ -148,13 +152,13 @@ impl Tap {
     /// advice in failure reports. `silence` is how long the client has received nothing.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
-            // The delay counts from the last received bytes, so part of it has already passed.
+            // The delay starts when the client last received bytes, which was `silence` ago.
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
             // The crashed process's ephemeral nodes stay until its session expires.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
             Fault::Expired => (timeout + tick, timeout),
             Fault::Paused | Fault::Outage => (timeout * PAUSE_IN_TIMEOUTS, timeout),
-            // The client is cut off for one expiry period, and its old nodes stay for another.
+            // The client is cut off for `timeout + tick`, and its old nodes stay as long again.
             Fault::Leftover => ((timeout + tick) * 2, timeout),
             Fault::Isolated => (timeout * ISOLATION_IN_TIMEOUTS, timeout),
             // These end at once, or as soon as the client syncs.

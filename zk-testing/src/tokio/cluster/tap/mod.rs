@@ -10,8 +10,8 @@
 //! * `Fault::Lagging` answers reads from an older state, but never older than the client has seen.
 //!   So the tap tracks the client's `last_seen_zxid`.
 //! * `Fault::Leftover` tells a client that its session has expired, while the session's ephemeral
-//!   nodes remain. The tap makes the reconnect fail (`handle_connect_request`), and renews the old
-//!   session once the client has a new one (`handle_new_session`).
+//!   nodes remain. `handle_connect_request` makes the reconnect fail. Once the client has a new
+//!   session, `handle_new_session` keeps the old one alive for another timeout.
 
 mod inject;
 
@@ -32,6 +32,7 @@ use crate::{
 };
 
 const LENGTH_BYTES: usize = 4;
+const XID_BYTES: usize = 4;
 
 /// Where the password begins in the frame of a connect request: after the protocol version (4
 /// bytes), zxid (8), timeout (4), session id (8) and the password's length (4).
@@ -47,7 +48,7 @@ const RECENT_REQUESTS: usize = 8;
 struct PendingRequest {
     xid: i32,
     op: OpCode,
-    /// The request's step in the recording.
+    /// The request's entry in the recording, to which the reply is attached.
     step: StepId,
 }
 
@@ -84,8 +85,8 @@ pub(super) struct Tap {
 
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
-        // Makes the client list its *checks*: the `exists` requests that recipes send on a timer.
-        // `detect_periodic` needs the list, because on the wire they look like any other `exists`.
+        // Some recipes check a node periodically with `exists`. Tell the client to record these
+        // checks for `detect_periodic`, because on the wire they look like any other `exists`.
         peer.hooks.note_checks();
         Self {
             recording,
@@ -103,8 +104,8 @@ impl Tap {
         }
     }
 
-    /// Returns when the request that `Fault::Slow` holds back reaches the server. The connection's
-    /// later requests wait until then.
+    /// Returns the time at which the request that `Fault::Slow` holds back reaches the server. The
+    /// connection's later requests wait until then.
     pub(super) fn slow_request_due(&self) -> Option<Instant> {
         self.slow_request.as_ref().map(|(due, _)| *due)
     }
@@ -128,8 +129,9 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
-        // A client may poll until a fault ends, for example with `exists` in a loop. The link then
-        // delays its replies, so that far fewer requests have to be simulated.
+        // A client may poll until a fault ends, for example with `exists` in a loop. Count such
+        // requests: above a limit, the link delays the replies, so that far fewer requests have to
+        // be simulated.
         let has_changed_nodes = recent_changes(server, zxid_before).next().is_some();
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
@@ -140,8 +142,8 @@ impl Tap {
     fn release_slow_request(&mut self, server: &mut Server, now: Instant) -> bool {
         let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) else { return false };
         if let Some(request) = self.pending {
-            // The report shows the arrival as a step of its own, and the reply belongs to that
-            // step.
+            // A failure report lists a delayed request twice: when it is sent, and when it arrives.
+            // Attach the reply to the second entry.
             let arrival_step = self.recording.record_arrival(request.step);
             self.pending = arrival_step.map(|step| PendingRequest { step, ..request });
         }
@@ -149,8 +151,8 @@ impl Tap {
         true
     }
 
-    /// Passes bytes of the server to the client, unless a fault prevents that. Returns when the
-    /// last of them will reach the client, or `None` if none is delayed.
+    /// Passes bytes of the server to the client, unless a fault prevents that. Returns the time at
+    /// which the last byte will reach the client, or `None` if none is delayed.
     pub(super) fn handle_output(
         &mut self,
         bytes: &[u8],
@@ -205,9 +207,9 @@ impl Tap {
 
     /// Remembers a request. Returns whether it repeats a recent one, apart from its xid.
     fn remember_request(&mut self, request: &Bytes) -> bool {
-        let request = request.slice(size_of::<i32>().min(request.len())..);
-        let is_repeated = self.recent_requests.contains(&request);
-        self.recent_requests.push_front(request);
+        let without_xid = request.slice(XID_BYTES.min(request.len())..);
+        let is_repeated = self.recent_requests.contains(&without_xid);
+        self.recent_requests.push_front(without_xid);
         self.recent_requests.truncate(RECENT_REQUESTS);
         is_repeated
     }
@@ -234,8 +236,9 @@ impl Tap {
     /// Records a request, and returns the fault to inject there.
     fn record_request(&mut self, server: &Server, mut body: Decoder, is_repeated: bool) -> Option<Injection> {
         let RequestHeader { xid, op } = body.get().ok()?;
-        // Periodic requests are recorded as heartbeats. They continue until the test ends, so a
-        // fault at the last one would leave the test no time to recover.
+        // Record a periodic request as a ping, so that it does not get the faults of an ordinary
+        // request. Such requests continue until the test ends, and a fault at the last one would
+        // leave the test no time to recover.
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
         // Only the reply to `pending` is recorded. It stays `None` for a heartbeat, and for a
@@ -251,7 +254,7 @@ impl Tap {
     /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
     /// recipe's periodic `exists`.
     ///
-    /// Call this only once per request, because it removes an `exists` from the list of checks.
+    /// Call this only once per request, because `take_check` consumes the client's record of it.
     fn detect_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
         match op {
             OpCode::Sync => self.peer.hooks.is_holders_sync(xid),
@@ -306,8 +309,8 @@ impl Tap {
     }
 }
 
-/// Returns the zxids of the node changes after `since`, newest first. It covers the last few
-/// seconds, which is all that a lagging server can hide. A change made just now is always included.
+/// Returns the zxids of the node changes after `since`, newest first. Omits changes that are more
+/// than a few seconds old, because a simulated server never lags further behind.
 fn recent_changes(server: &Server, since: Zxid) -> impl Iterator<Item = Zxid> {
     server.news(since)
 }
