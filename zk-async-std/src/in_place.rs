@@ -10,15 +10,14 @@ use rustix::{
     net::{RecvFlags, recv},
 };
 
-/// The input is part of a large frame if it already has this length.
+/// Once this many bytes are buffered, they are taken to be the beginning of a large frame.
 const LARGE_BYTES: usize = 64 * 1024;
 
-/// Reads available bytes to the end of `input`, if that is the beginning of a large frame. Returns
-/// `None` if it is not, or if there are no bytes.
+/// Appends the available bytes to `input` without blocking. Returns `None` if `input` is shorter
+/// than [`LARGE_BYTES`], or if the read would block. The caller then does an ordinary async read.
 ///
-/// Without unsafe code, the system can only read into uninitialised memory through a vector.
-/// Converting `input` to a vector and back does not copy it, unless other slices of its memory
-/// exist.
+/// rustix can safely fill the spare capacity of a `Vec`, but not that of a `BytesMut`. Converting
+/// `input` to a vector and back does not copy it, unless other slices of its memory exist.
 pub(crate) fn recv_large(stream: &TcpStream, input: &mut BytesMut) -> Option<io::Result<usize>> {
     if input.len() < LARGE_BYTES {
         return None;

@@ -40,8 +40,8 @@ thread_local! {
 
 /// Runs a blocking lookup in a new thread, and fails if none can be started.
 ///
-/// async-std's `spawn_blocking` would not fail then. It would leave the lookup queued until the
-/// program starts another blocking task.
+/// This avoids async-std's `spawn_blocking`, which reports no error if it cannot start a thread.
+/// The lookup would stay queued until the program starts another blocking task.
 async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let (sender, receiver) = async_std::channel::bounded(1);
     std::thread::Builder::new().name("zk-lookup".into()).spawn(move || _ = sender.try_send(look_up()))?;
@@ -69,8 +69,8 @@ impl AsyncStdIo {
     /// Creates an `Io`, and tells the driver about its clock.
     pub(crate) fn for_driver(driver: &mut Driver) -> Self {
         let io = Self::new();
-        // The origin lets the client convert its instants to those of `std`. The clock lets guards
-        // expire on time, even while the driver does not run.
+        // The origin lets the client convert its instants to those of `std`. The clock lets lock
+        // guards expire on time, even while the driver does not run.
         driver.set_origin(io.origin);
         driver.set_clock(move || io.now());
         io

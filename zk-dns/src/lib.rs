@@ -15,14 +15,14 @@ use domain::{
 };
 use zk_proto::{Server, Servers};
 
-/// Returns the servers that the SRV records of a name list. Blocks the thread until the answer
+/// Returns the servers listed in the SRV records of `name`. Blocks the thread until the answer
 /// arrives. Each query times out after 5 s, unless the system is configured otherwise.
 ///
 /// It treats names and records as ZooKeeper's own client does:
 ///
-/// * A name without a final dot is also tried in the search domains of `/etc/resolv.conf`: after
-///   the name itself if it has at least `ndots` dots, otherwise before it. The first name with SRV
-///   records counts.
+/// * A name without a final dot is also tried in the search domains of `/etc/resolv.conf`.
+///   The unchanged name is tried first if it has at least `ndots` dots, and otherwise last. The
+///   search stops at the first name that has SRV records.
 /// * Records with port 0 or without a valid target are left out.
 /// * Priorities and weights are ignored: every server of an ensemble can serve every client.
 ///
@@ -30,8 +30,8 @@ use zk_proto::{Server, Servers};
 ///
 /// # Errors
 ///
-/// When the name is not valid or does not exist, or no name server has answered. A query without an
-/// answer ends the search, because a later name may be that of another ensemble.
+/// When the name is not valid or does not exist, or no name server has answered. An unanswered
+/// query ends the search, because the next search domain could lead to a different ensemble.
 pub fn look_up(name: &str, name_server: Option<SocketAddr>) -> io::Result<Vec<Server>> {
     // Without the file, the defaults apply, as in the C library.
     let settings = fs::read("/etc/resolv.conf").unwrap_or_default();
@@ -121,7 +121,7 @@ fn is_usable(target: &Server) -> bool {
 #[path = "../tests/support/mod.rs"]
 mod support;
 
-/// These tests are here because the public function reads the settings of the system.
+/// These tests call the private `look_up_with`, so that they can supply their own `resolv.conf`.
 #[cfg(test)]
 mod tests {
     use super::{support::DnsServer, *};

@@ -28,7 +28,7 @@ impl Completer for ShellCompleter {
         let (start, prefix) = last_word(&line[..pos]);
         let mut found = self.possible_words(&line[..start], prefix);
         found.retain(|word| word.starts_with(prefix));
-        // Offer zkCli's commands only as a last resort, so that `ge` still becomes `get`.
+        // Offer zkCli's commands only as a last resort, or `getAcl` would make `ge` ambiguous.
         if found.is_empty() && start == 0 {
             found.extend(zkcli::zkcli_only_names().filter(|name| name.starts_with(prefix)).map(String::from));
         }

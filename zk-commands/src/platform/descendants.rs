@@ -26,11 +26,12 @@ use rustix::{
 
 use super::unix::{StopSignal, Target};
 
-/// The descendants of a command. Create this before the command.
+/// The descendants of a command. Call [`track`](Self::track) before spawning the command.
 pub(crate) struct Descendants {
     /// Children of this process that do not belong to the command.
     unrelated_children: BTreeSet<Identity>,
-    /// The descendants at the last search. They still count when their parents have ended.
+    /// The result of the last `find_running`. These processes stay tracked even if they become
+    /// orphans that look like daemons.
     known: BTreeSet<Identity>,
 }
 
@@ -58,7 +59,7 @@ impl Descendants {
     pub(crate) fn track() -> Self {
         let all = processes();
         let has_procfs = !all.is_empty();
-        // Adopted orphans must be reaped, and only `/proc` shows which they are.
+        // Adopt orphans only if `/proc` exists, because `zk` needs it to find and reap them.
         adopt_orphans(has_procfs);
         KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let unrelated_children =
@@ -74,11 +75,12 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to the descendants outside the command's own process group.
+    /// Signals the descendants that a signal to the command misses: those outside its own process
+    /// group, or all of them if it has no such group.
     pub(crate) fn send_outside_group(&mut self, command: Target, signal: StopSignal) {
         let group = command.own_group().map(Pid::as_raw_pid);
-        let is_other = |process: &Process| process.id != command.id().as_raw_pid() && Some(process.group) != group;
-        for process in self.find_running().unwrap_or_default().into_iter().filter(is_other) {
+        let needs_signal = |process: &Process| process.id != command.id().as_raw_pid() && Some(process.group) != group;
+        for process in self.find_running().unwrap_or_default().into_iter().filter(needs_signal) {
             process.send(signal);
         }
     }
@@ -86,7 +88,7 @@ impl Descendants {
     /// Sends a signal to the command's own process group, after the command has ended.
     pub(crate) fn send_to_group(&mut self, command: Target, signal: StopSignal) {
         let Some(group) = command.own_group() else { return };
-        // The id of an empty group may be reused.
+        // Once all processes have ended, an unrelated group may get the same id.
         if self.are_running(command) {
             _ = kill_process_group(group, signal.signal());
         }
@@ -127,7 +129,8 @@ impl Drop for Descendants {
     }
 }
 
-/// Notes the descendants of a process before it gets a signal. Returns those in its process group.
+/// Adds `root` and its descendants to [`KNOWN_BEFORE_SIGNAL`]. Returns the descendants that are in
+/// the same process group as `root`.
 pub(super) fn record_before_signal(root: Pid) -> Vec<Pid> {
     let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
     KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
@@ -135,7 +138,7 @@ pub(super) fn record_before_signal(root: Pid) -> Vec<Pid> {
     below.iter().filter(|process| process.group == root.group).filter_map(|process| Pid::from_raw(process.id)).collect()
 }
 
-/// Returns the roots, and then their descendants.
+/// Returns the processes that match `is_root`, followed by all their descendants.
 fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
     let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_root);
     loop {
@@ -199,7 +202,7 @@ impl Process {
         // The program's name is in parentheses, and may contain any character.
         let (id, rest) = stat.split_once(" (")?;
         let fields: Vec<_> = rest.rsplit_once(") ")?.1.split(' ').collect();
-        // proc(5) numbers the fields from 1. `fields` begins with the third.
+        // Indices into `fields`: each is the field's number in proc(5), minus 3.
         const STATE: usize = 0;
         const PPID: usize = 1;
         const PGRP: usize = 2;
@@ -213,7 +216,8 @@ impl Process {
             group: number(PGRP)?,
             session: number(SESSION)?,
             started: fields.get(STARTTIME)?.parse().ok()?,
-            // A process also shows as a zombie if only its first thread has ended.
+            // Zombie or dead. The state is that of the main thread, so also check that no other
+            // thread remains.
             has_ended: matches!(fields[STATE], "Z" | "X") && number(NUM_THREADS)? <= 1,
         })
     }

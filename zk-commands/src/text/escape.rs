@@ -9,7 +9,7 @@ use std::{borrow::Cow, fmt::Write};
 
 /// Returns whether a terminal only shows the character, without other effects.
 ///
-/// Joiners (U+200C, U+200D) are harmless: scripts and emoji need them.
+/// Joiners (U+200C, U+200D) are harmless: some writing systems and emoji need them.
 fn is_printable(character: char) -> bool {
     match character {
         // The soft hyphen, direction marks, and zero-width spaces.

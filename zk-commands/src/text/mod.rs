@@ -47,7 +47,7 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
     number.checked_mul(unit).filter(|size| i32::try_from(*size).is_ok()).ok_or_else(|| "the size is too large".into())
 }
 
-/// Parses a session id in the format of servers, `0x10000f1b2c40001`.
+/// Parses a session id as ZooKeeper prints it, such as `0x10000f1b2c40001`.
 pub(crate) fn session(text: &str) -> Result<SessionId, String> {
     let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
     // `from_str_radix` alone would accept a leading plus sign.

@@ -73,8 +73,9 @@ impl Fault {
 
     /// Returns whether an old leader may continue for a while after another one has taken over.
     ///
-    /// This includes every fault that isolates a server without ending its process. Even the
-    /// "follower" may be the leader: `inject_server_fault` guesses the roles if no leader answers.
+    /// That can follow any fault that isolates a server without ending its process. Follower faults
+    /// count too, because they can hit the leader: `inject_server_fault` has to guess the roles if
+    /// no server reports that it leads.
     pub(crate) fn may_leave_old_leader(self) -> bool {
         matches!(
             self,
@@ -187,7 +188,8 @@ pub(super) fn inject_client_fault(
     sleep: impl Fn(Duration),
 ) -> io::Result<()> {
     let process = &testbed.processes[process_index];
-    // The process reaches each server through its own proxy. A third of the time, pick only one.
+    // The process has one proxy per server. A connection fault affects a single proxy a third of
+    // the time, and otherwise all of them.
     let server = rng.below(process.proxies.len());
     let affected = if rng.once_in(3) { &process.proxies[server..=server] } else { &process.proxies[..] };
     let black_hole = |direction| affected.iter().for_each(|proxy| proxy.black_hole(direction));

@@ -1,4 +1,4 @@
-//! The history of a run: the operations of all clients, and their outcomes.
+//! The history of a chaos run: the operations of all clients, and their outcomes.
 //!
 //! A client records an operation before it begins and after it has ended, with times from the
 //! machine's monotonic clock, which all processes share.
@@ -23,7 +23,8 @@ pub(crate) enum Record {
     Began(Op),
     Ended(OpId, Time, Outcome),
     Observation(Observation),
-    /// The client process has completed its parent's last command, `FINISH` or `COMPARE`.
+    /// The client process has completed the harness's last command: to finish its operations, or to
+    /// report its caches.
     PhaseDone,
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct Op {
     pub(crate) id: OpId,
     /// The client, unique among all processes.
     pub(crate) client_id: u32,
-    /// The session that it was limited to, or zero for any.
+    /// The id of the session in which the operation had to run, or zero if it could run in any.
     pub(crate) session: i64,
     pub(crate) call: Call,
     pub(crate) start_time: Time,
@@ -71,7 +72,7 @@ pub(crate) enum Call {
     Guarded {
         path: String,
         token: u64,
-        /// Whether the client knew before that it had lost the lock.
+        /// Whether the client already knew that it had lost the lock when it sent this write.
         lost: bool,
     },
     Release {
@@ -151,12 +152,12 @@ pub(crate) struct NodeRevision {
 /// Facts that a client records in addition to its operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Observation {
-    /// A holder was certain to hold a lock until then.
+    /// A lock guard guaranteed that its holder has the lock until the time `until`.
     LockHeldUntil { lock: String, token: u64, client_id: u32, until: Time },
     /// A holder learned that it had lost the lock.
     LockLost { token: u64, at: Time },
-    /// The changes that a persistent watch reported between two reads of a node, if it never said
-    /// that it may have missed some.
+    /// Two reads of a node's version, and the number of changes that a persistent watch reported
+    /// between them. Not recorded if the watch signalled that it may have missed events.
     PersistentWatch {
         client_id: u32,
         at: Time,
@@ -208,11 +209,11 @@ pub(crate) struct History {
 /// The state of the servers at the end.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FinalState {
-    /// The nodes that clients set data of.
+    /// The nodes whose data clients write, by path.
     pub(crate) nodes: BTreeMap<String, NodeRevision>,
     /// Child names by parent path, read before the clients exit.
     pub(crate) children: BTreeMap<String, BTreeSet<String>>,
-    /// The items left in queues, by the operation that put them.
+    /// The remaining items, by queue path. An item is the id of the operation that put it.
     pub(crate) queue_items: BTreeMap<String, Vec<u64>>,
     /// The ephemeral nodes that remained when all sessions had ended.
     pub(crate) ephemerals: BTreeSet<String>,
@@ -300,9 +301,9 @@ impl Op {
 }
 
 impl Call {
-    /// Returns whether it is a single write in its session. A write needs the vote of a majority,
-    /// so its success proves that the session was alive. Recipe calls such as `Acquire` do not
-    /// count, because they may consist of several requests.
+    /// Returns whether the call is a single write request. A write needs the vote of a majority, so
+    /// its success proves that the session was alive. Recipe calls such as `Acquire` do not count,
+    /// because they may consist of several requests.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self, Self::Set(_) | Self::Create { .. } | Self::Delete { .. } | Self::Guarded { .. })
     }

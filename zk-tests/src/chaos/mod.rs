@@ -5,12 +5,12 @@
 //! cargo run --release -p zk-tests --bin chaos -- --minutes 10
 //! ```
 //!
-//! It starts three real servers, and for each adapter a process with many clients. Meanwhile it
-//! kills, pauses, partitions and wipes servers, and partitions, pauses and kills clients, in an
+//! It starts three real servers, and one client process for each runtime, such as tokio. Meanwhile
+//! it kills, pauses, partitions and wipes servers, and partitions, pauses and kills clients, in an
 //! order that the seed decides. Clients record all their operations, and checkers examine this
 //! history. At the end the program prints a summary and the violations. The exit code is 1 after a
-//! violation, and 2 if the run is inconclusive: for wrong flags, without servers, and if a checker
-//! had nothing to compare.
+//! violation, and 2 if the run is inconclusive: a flag is wrong, the servers do not start, or a
+//! checker had nothing to compare.
 
 mod admin;
 mod check;

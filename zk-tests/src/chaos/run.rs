@@ -38,8 +38,8 @@ const MAX_LISTED_OPS: usize = 20;
 ///
 /// # Errors
 ///
-/// When the run says nothing about the client: servers or client processes cannot be started or
-/// repaired, or a checker had nothing to compare.
+/// When the run is inconclusive: servers or client processes cannot be started or repaired, or a
+/// checker had nothing to compare.
 pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     // Fails before the run if the folder cannot be written.
     fs::create_dir_all(&plan.out)?;
@@ -50,17 +50,17 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     let mut violations = Vec::new();
     let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
 
-    // A violation may be the reason why the run has failed, so its history is checked too.
+    // Check the history even if `outcome` is an error, because a violation may have caused it.
     let mut history = testbed.collector.history();
     // In these periods, a deposed leader may still have answered.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
-    // `checked` says for each guarantee how many comparisons its checker has made.
-    let (found, checked) = check(&history);
+    // `comparisons` says for each guarantee how many comparisons its checker has made.
+    let (found, comparisons) = check(&history);
     violations.extend(found);
     violations.sort();
     violations.dedup();
-    print_checks_and_violations(&checked, &violations);
+    print_checks_and_violations(&comparisons, &violations);
     let faults = schedule.periods();
     println!(
         "seed {}: {} operations, {} faults, {} violations",
@@ -79,12 +79,12 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
         return Ok(false);
     }
     outcome?;
-    ensure_conclusive(&checked)?;
+    ensure_conclusive(&comparisons)?;
     Ok(true)
 }
 
-fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violation]) {
-    for (guarantee, compared) in checked {
+fn print_checks_and_violations(comparisons: &[(&str, usize)], violations: &[Violation]) {
+    for (guarantee, compared) in comparisons {
         println!("{compared:>9} checks that {guarantee}");
     }
     for of_guarantee in violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
@@ -92,8 +92,8 @@ fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violatio
     }
 }
 
-fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
-    for &(guarantee, compared) in checked {
+fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
+    for &(guarantee, compared) in comparisons {
         // Reads after a `sync` cannot be checked during leader changes, which may take up the whole
         // run. So the guarantee that mentions `sync` may have no comparisons.
         let is_exempt = guarantee.contains("sync");
@@ -129,7 +129,8 @@ fn run_clients(
             }
             let outcome = outcome.inspect_err(|_| schedule.mark_failed());
             _ = faults_ended_sender.send(());
-            // Client processes die with the thread that started them, so it must stay alive.
+            // The client processes get a parent-death signal when this thread exits. So stay alive
+            // until `finish` has returned and `done_sender` is dropped.
             _ = done_receiver.recv();
             outcome
         });
@@ -143,12 +144,12 @@ fn run_clients(
 
         violations.extend(wait_for_end_of_run(plan, testbed, schedule));
         schedule.end();
-        let server_outcome = server_faults.join().expect("it does not panic");
+        let server_outcome = server_faults.join().expect("the server fault thread does not panic");
         _ = faults_ended_receiver.recv();
 
         let finished = server_outcome.and_then(|()| finish(plan, testbed, admin, violations));
         drop(done_sender);
-        let client_outcome = process_owner.join().expect("it does not panic");
+        let client_outcome = process_owner.join().expect("the process owner does not panic");
         client_outcome.and(finished)
     })
 }
@@ -221,7 +222,8 @@ fn latest_incarnation(ops: &BTreeMap<u64, Op>, process: u32) -> u32 {
 }
 
 /// Writes the faults, the operations and the observations to `history.txt`, and the log of each
-/// server beside it. A run cannot be repeated, so only they can explain a violation.
+/// server beside it. A run is not reproducible, so these files are the only evidence of a
+/// violation.
 fn save(folder: &Path, history: &History, faults: &[FaultPeriod], ensemble: &Ensemble) -> io::Result<()> {
     let mut ops: Vec<&Op> = history.ops.values().collect();
     ops.sort_by_key(|op| op.start_time);

@@ -99,8 +99,9 @@ impl Testbed {
                 if server.process_id().is_none() {
                     server.start_again()?;
                 } else if server.resume().is_err() {
-                    // `resume` accepts a running server, so this one has exited by itself. It still
-                    // counts as running, and cannot start again, until `kill` has cleaned up.
+                    // `resume` succeeds on any live process, paused or not, so this server has
+                    // exited by itself. `kill` clears its stale process handle, which would prevent
+                    // the restart.
                     _ = server.kill();
                     server.start_again()?;
                 }

@@ -6,8 +6,8 @@
 //! * `read(2, READER, 5..6, "/a", revision(Zxid(10), Version(4), WrittenBy(1)))`: operation 2 reads
 //!   that write.
 //!
-//! Checkers go by these times, so the order of the steps does not matter. Each table row, and each
-//! `assert_violations`, begins with the number of violations that the checker must find.
+//! Checkers go by these times, so the order of the steps does not matter. Each case expects either
+//! `NO_VIOLATION` or `ONE_VIOLATION`.
 
 use std::ops::Range;
 
@@ -15,6 +15,9 @@ use super::*;
 use crate::chaos::history::*;
 
 const SECOND: Time = 1_000_000_000;
+
+const NO_VIOLATION: usize = 0;
+const ONE_VIOLATION: usize = 1;
 
 // Sessions.
 const WRITER: i64 = 1;
@@ -113,7 +116,7 @@ fn assert_violations(expected: usize, checker: Checker, steps: impl IntoIterator
     steps.into_iter().for_each(|step| step(&mut history));
     let compared = checker(&history, &mut violations);
     assert_eq!(violations.len(), expected, "{violations:#?} in {history:?}");
-    assert!(compared > 0, "it has checked nothing");
+    assert!(compared > 0, "the checker has made no comparison");
 }
 
 #[test]
@@ -125,19 +128,26 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
     };
     let written = revision(Zxid(10), Version(1), WrittenBy(1));
     assert_violations(
-        0,
+        NO_VIOLATION,
         all,
         [write(1, 1..2, "/a", Zxid(10), Version(1)), read(2, READER, 3..4, "/a", written), final_node("/a", written)],
     );
-    assert_violations(1, all, [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })]);
+    assert_violations(
+        ONE_VIOLATION,
+        all,
+        [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })],
+    );
 }
 
 #[test]
-fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
+fn a_missing_stale_or_surplus_node_in_a_cache_is_noticed() {
     // The cached children with their mzxids: correct, missing, stale, and one too many.
-    for (violations, children) in
-        [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])]
-    {
+    for (violations, children) in [
+        (NO_VIOLATION, &[("/t/a", 5)][..]),
+        (ONE_VIOLATION, &[]),
+        (ONE_VIOLATION, &[("/t/a", 4)]),
+        (ONE_VIOLATION, &[("/t/a", 5), ("/t/b", 6)]),
+    ] {
         // A cache reports `(czxid, mzxid)` for each node. Every czxid here is 1.
         let nodes = children.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
@@ -156,23 +166,22 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: WRITER });
     let deleted = || op(3, WRITER, 4..5, Call::Delete { path: "/e/1".into() }, done());
     // In every row, `WRITER` creates `/e/1` from second 1 to 2. It also writes at second 10, which
-    // proves that it lived until then. `READER` lists the children.
+    // proves that its session lived until then. `READER` lists the children.
     for (violations, mut steps) in [
         // The node is missing while its session lives.
-        (1, vec![absent(3..4), present(3..4)]),
+        (ONE_VIOLATION, vec![absent(3..4), present(3..4)]),
         // Either result is allowed during the create, and once the session may have ended.
-        (0, vec![absent(1..3), present(1..3)]),
-        (0, vec![absent(8..12), present(8..12)]),
+        (NO_VIOLATION, vec![absent(1..3), present(1..3)]),
+        (NO_VIOLATION, vec![absent(8..12), present(8..12)]),
         // A list that begins after the expiry must not show the node.
-        (0, vec![expired(), present(12..14)]),
-        (1, vec![expired(), present(14..15)]),
+        (NO_VIOLATION, vec![expired(), present(12..14)]),
+        (ONE_VIOLATION, vec![expired(), present(14..15)]),
         // Either result is allowed during the delete, but not after it.
-        (0, vec![deleted(), absent(4..6), present(4..6)]),
-        (1, vec![deleted(), present(6..7)]),
-        // No ephemeral node may remain after the run, whatever became of the session's other
-        // writes.
+        (NO_VIOLATION, vec![deleted(), absent(4..6), present(4..6)]),
+        (ONE_VIOLATION, vec![deleted(), present(6..7)]),
+        // No ephemeral node may remain after the run. The unrelated write makes no difference.
         (
-            1,
+            ONE_VIOLATION,
             vec![
                 op(3, WRITER, 4..5, set("/a"), unknown()),
                 edit_final_state(|state| state.ephemerals.insert("1".into())),
@@ -198,18 +207,20 @@ fn nodes_may_outlive_an_expiry_only_around_a_leader_change() {
     // A replaced leader can report an expiry while its successor still has the session and its
     // nodes.
     //
-    // The upper 32 bits of a zxid are the epoch. So the second leader serves from second 21 to 25,
-    // and the third from 41 to 100. An expiry near a change of leader is certain only when one
-    // leader has served for two session timeouts: at second 41 + 2 * 6 = 53.
+    // The upper 32 bits of a zxid are the epoch. So writes 3 and 4 below prove that a second leader
+    // served from second 21 to 25, and writes 5 and 6 that a third served from 41 to 100. Near a
+    // change of leader, the checker trusts an expiry only once a single leader has served for two
+    // session timeouts. The second leader's term is too short, so that point comes under the third
+    // leader, at second 41 + 2 * 6 = 53.
     for Case { violations, reported, listed } in [
         // Long before any change of leader, the report is reliable.
-        Case { violations: 1, reported: 5, listed: 6 },
+        Case { violations: ONE_VIOLATION, reported: 5, listed: 6 },
         // The report comes just after a change, so the node may stay until second 53.
-        Case { violations: 0, reported: 22, listed: 24 },
-        Case { violations: 0, reported: 22, listed: 50 },
-        Case { violations: 1, reported: 22, listed: 54 },
+        Case { violations: NO_VIOLATION, reported: 22, listed: 24 },
+        Case { violations: NO_VIOLATION, reported: 22, listed: 50 },
+        Case { violations: ONE_VIOLATION, reported: 22, listed: 54 },
         // Long after the last change, the report is reliable again.
-        Case { violations: 1, reported: 70, listed: 71 },
+        Case { violations: ONE_VIOLATION, reported: 70, listed: 71 },
     ] {
         let names = Outcome::Done(Returned::Names(["1".into()].into()));
         let steps = [
@@ -256,28 +267,28 @@ fn a_lock_has_one_holder_at_a_time() {
     // While the first guard claims to be valid, a successor may acquire only if the first holder
     // has begun to release the lock (second 4), or has learned of its loss (second 15).
     assert_violations(
-        0,
+        NO_VIOLATION,
         check,
         [first(), valid_until(FIRST, 30), release, acquire(3, 1..5, SUCCESSOR), final_children("/l", &[])],
     );
-    assert_violations(0, check, [first(), valid_until(FIRST, 30), lost, acquire(3, 1..20, SUCCESSOR)]);
-    assert_violations(1, check, [first(), valid_until(FIRST, 30), acquire(3, 1..20, SUCCESSOR)]);
+    assert_violations(NO_VIOLATION, check, [first(), valid_until(FIRST, 30), lost, acquire(3, 1..20, SUCCESSOR)]);
+    assert_violations(ONE_VIOLATION, check, [first(), valid_until(FIRST, 30), acquire(3, 1..20, SUCCESSOR)]);
     // A process that is paused inside `acquire` may return (second 20) after its successor has the
     // lock (second 16). That is allowed only if its guard is already invalid.
     let overtaken =
         || [acquire(1, 1..20, FIRST), valid_until(FIRST, 6), acquire(2, 15..16, SUCCESSOR), valid_until(SUCCESSOR, 30)];
-    assert_violations(0, check, overtaken());
-    assert_violations(1, check, overtaken().into_iter().chain([valid_until(FIRST, 21)]));
+    assert_violations(NO_VIOLATION, check, overtaken());
+    assert_violations(ONE_VIOLATION, check, overtaken().into_iter().chain([valid_until(FIRST, 21)]));
     // Tokens grow, and are not shared.
-    assert_violations(1, check, [first(), acquire(2, 3..4, FIRST - 1)]);
-    assert_violations(1, check, [acquire(1, 1..4, FIRST), acquire(2, 2..5, FIRST)]);
+    assert_violations(ONE_VIOLATION, check, [first(), acquire(2, 3..4, FIRST - 1)]);
+    assert_violations(ONE_VIOLATION, check, [acquire(1, 1..4, FIRST), acquire(2, 2..5, FIRST)]);
     // A former holder must not write. The versions give the order of the writes, so `FIRST` may
     // write before `SUCCESSOR`, but not after it.
-    assert_violations(0, check, [guarded(1, FIRST, Version(1)), guarded(2, SUCCESSOR, Version(2))]);
-    assert_violations(1, check, [guarded(1, SUCCESSOR, Version(1)), guarded(2, FIRST, Version(2))]);
-    assert_violations(1, check, [guarded_after_loss(1, FIRST, Version(1))]);
+    assert_violations(NO_VIOLATION, check, [guarded(1, FIRST, Version(1)), guarded(2, SUCCESSOR, Version(2))]);
+    assert_violations(ONE_VIOLATION, check, [guarded(1, SUCCESSOR, Version(1)), guarded(2, FIRST, Version(2))]);
+    assert_violations(ONE_VIOLATION, check, [guarded_after_loss(1, FIRST, Version(1))]);
     // No lock node may remain after the run.
-    assert_violations(1, check, [first(), final_children("/l", &["left"])]);
+    assert_violations(ONE_VIOLATION, check, [first(), final_children("/l", &["left"])]);
 }
 
 #[test]
@@ -287,12 +298,12 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
     // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
     // outcome, and 4 was refused.
     for (violations, names) in [
-        (0, &["1-00", "3-02"][..]),
-        (0, &["1-00", "2-01", "3-02"]),
-        (1, &["1-00"]),                         // 3 is lost
-        (1, &["1-00", "2-01", "2-03", "3-02"]), // 2 exists twice
-        (1, &["1-00", "3-02", "4-01"]),         // 4 exists
-        (1, &["1-00", "3-07"]),                 // 3 is renumbered
+        (NO_VIOLATION, &["1-00", "3-02"][..]),
+        (NO_VIOLATION, &["1-00", "2-01", "3-02"]),
+        (ONE_VIOLATION, &["1-00"]),                         // 3 is lost
+        (ONE_VIOLATION, &["1-00", "2-01", "2-03", "3-02"]), // 2 exists twice
+        (ONE_VIOLATION, &["1-00", "3-02", "4-01"]),         // 4 exists
+        (ONE_VIOLATION, &["1-00", "3-07"]),                 // 3 is renumbered
     ] {
         let outcomes = [created("/log/1-00", 10), unknown(), created("/log/3-02", 30), refused()];
         let creates = (1..).zip(outcomes).map(|(id, outcome)| create_sequential(id, outcome));
@@ -300,7 +311,7 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
     }
     // The later create has the lower sequence number.
     assert_violations(
-        1,
+        ONE_VIOLATION,
         sequential::check,
         [create_sequential(1, created("/log/1-05", 10)), create_sequential(2, created("/log/2-04", 20))],
     );
@@ -315,22 +326,22 @@ fn writes_have_the_order_of_real_time_and_of_their_versions() {
             write(2, 2..4, "/a", Zxid(10), Version(1)),
             write(3, 6..7, "/a", Zxid(30), Version(3)),
         ];
-        assert_violations(0, check, overlapping);
+        assert_violations(NO_VIOLATION, check, overlapping);
         assert_violations(
-            1,
+            ONE_VIOLATION,
             check,
             [write(1, 1..4, "/a", Zxid(20), Version(2)), write(2, 2..4, "/a", Zxid(20), Version(2))],
         );
     }
     // A later write needs a higher zxid, even on another node.
     assert_violations(
-        1,
+        ONE_VIOLATION,
         order::check,
         [write(1, 1..2, "/a", Zxid(20), Version(2)), write(2, 3..4, "/b", Zxid(10), Version(1))],
     );
     // A write with an unknown outcome has no zxid to compare.
     assert_violations(
-        0,
+        NO_VIOLATION,
         order::check,
         [write(1, 1..2, "/a", Zxid(20), Version(2)), op(2, WRITER, 3..4, set("/a"), unknown())],
     );
@@ -339,7 +350,7 @@ fn writes_have_the_order_of_real_time_and_of_their_versions() {
     let expecting = |version| Call::Set(vec![Set { path: "/a".into(), expected: Some(version) }]);
     let next = op(1, WRITER, 1..2, expecting(4), Outcome::nodes([revision(Zxid(20), Version(5), WrittenBy(1))]));
     let skipping = op(2, WRITER, 3..4, expecting(5), Outcome::nodes([revision(Zxid(30), Version(7), WrittenBy(2))]));
-    assert_violations(1, order::check_versions, [next, skipping]);
+    assert_violations(ONE_VIOLATION, order::check_versions, [next, skipping]);
 }
 
 #[test]
@@ -355,46 +366,58 @@ fn an_item_of_a_queue_is_consumed_once() {
         |items: &'static [u64]| edit_final_state(move |state| state.queue_items.insert("/q".into(), items.into()));
 
     // Item 1 is taken, item 2 remains, and item 3 may never have been stored.
-    assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), final_items(&[2])]);
+    assert_violations(
+        NO_VIOLATION,
+        check,
+        [put(1, done()), put(2, done()), put(3, unknown()), take(4), final_items(&[2])],
+    );
     // Only a take with an unknown outcome may lose an item.
-    assert_violations(1, check, [put(1, done()), final_items(&[])]);
-    assert_violations(0, check, [put(1, done()), try_take(2, unknown()), final_items(&[])]);
+    assert_violations(ONE_VIOLATION, check, [put(1, done()), final_items(&[])]);
+    assert_violations(NO_VIOLATION, check, [put(1, done()), try_take(2, unknown()), final_items(&[])]);
     // An item appears twice, or was never put.
-    assert_violations(1, check, [put(1, done()), take(2), take(3)]);
-    assert_violations(1, check, [put(1, done()), take(2), final_items(&[1])]);
-    assert_violations(1, check, [put(1, refused()), take(2)]);
+    assert_violations(ONE_VIOLATION, check, [put(1, done()), take(2), take(3)]);
+    assert_violations(ONE_VIOLATION, check, [put(1, done()), take(2), final_items(&[1])]);
+    assert_violations(ONE_VIOLATION, check, [put(1, refused()), take(2)]);
     // The checker treats a queue with any `ack` as a work queue. There, only a successful `ack`
     // consumes an item, so it may be taken twice, but not acknowledged twice.
     assert_violations(
-        0,
+        NO_VIOLATION,
         check,
         [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), final_items(&[])],
     );
-    assert_violations(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), final_items(&[])]);
+    assert_violations(
+        ONE_VIOLATION,
+        check,
+        [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), final_items(&[])],
+    );
     // After a refused `ack`, the item must remain, unless another `ack` may have succeeded.
-    assert_violations(1, check, [put(1, done()), take(2), ack(4, refused()), final_items(&[])]);
-    assert_violations(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), final_items(&[])]);
+    assert_violations(ONE_VIOLATION, check, [put(1, done()), take(2), ack(4, refused()), final_items(&[])]);
+    assert_violations(
+        NO_VIOLATION,
+        check,
+        [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), final_items(&[])],
+    );
 }
 
 #[test]
-fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
+fn a_session_must_not_read_older_state_than_it_has_seen() {
     let old = revision(Zxid(10), Version(1), WrittenBy(1));
     let new = revision(Zxid(30), Version(2), WrittenBy(3));
     // Every row follows three writes: `/a` at zxid 10 (`old`), `/b` at 20, and `/a` at 30 (`new`).
     for (violations, mut steps) in [
         // After a session has read the new state, only another session may read the old one.
         (
-            0,
+            NO_VIOLATION,
             vec![
                 read(4, READER, 7..8, "/a", new),
                 read(5, OTHER_READER, 9..10, "/a", old),
                 read(6, READER, 9..10, "/a", new),
             ],
         ),
-        (1, vec![read(4, READER, 7..8, "/a", new), read(5, READER, 9..10, "/a", old)]),
+        (ONE_VIOLATION, vec![read(4, READER, 7..8, "/a", new), read(5, READER, 9..10, "/a", old)]),
         // Having seen zxid 20, the session may still read `old`, which was current then.
         (
-            0,
+            NO_VIOLATION,
             vec![
                 read(4, READER, 7..8, "/b", revision(Zxid(20), Version(1), WrittenBy(2))),
                 read(5, READER, 9..10, "/a", old),
@@ -402,7 +425,7 @@ fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
         ),
         // Having seen zxid 30, it must not read `/b` as it was before zxid 20.
         (
-            1,
+            ONE_VIOLATION,
             vec![
                 read(4, READER, 7..8, "/a", old),
                 read(5, READER, 9..10, "/a", new),
@@ -422,7 +445,8 @@ fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
 #[test]
 fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     use reads::check_syncs;
-    let stale = |id, times, path: &str| {
+    // A `sync` and a read, which always returns the state at zxid 10.
+    let synced_read = |id, times, path: &str| {
         op(
             id,
             READER,
@@ -434,14 +458,22 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     // Read 3 overlaps the newer write, so it may be stale. Read 4 begins after that write, so it
     // must be current.
     let one_leader = || {
-        [write(2, 1..4, "/a", Zxid(20), Version(2)), write(1, 2..3, "/a", Zxid(10), Version(1)), stale(3, 3..5, "/a")]
+        [
+            write(2, 1..4, "/a", Zxid(20), Version(2)),
+            write(1, 2..3, "/a", Zxid(10), Version(1)),
+            synced_read(3, 3..5, "/a"),
+        ]
     };
     let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
-    assert_violations(0, check_syncs, one_leader());
-    assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a")]));
+    assert_violations(NO_VIOLATION, check_syncs, one_leader());
+    assert_violations(ONE_VIOLATION, check_syncs, one_leader().into_iter().chain([synced_read(4, 5..6, "/a")]));
     // A `sync` needs no quorum (ZOOKEEPER-1675), so a replaced leader can answer with stale state.
     // Here one exists from second 6, just as read 4 ends. So read 4 may be stale too.
-    assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, 5..6, "/a"), old_leader]));
+    assert_violations(
+        NO_VIOLATION,
+        check_syncs,
+        one_leader().into_iter().chain([synced_read(4, 5..6, "/a"), old_leader]),
+    );
 
     // Zxid `1 << 32` is the first of a new leader. The old one may still answer, so the checker
     // skips reads for 10 s, including read 3. Read 4 comes later and is checked. It is correct for
@@ -450,49 +482,61 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
         [
             write(1, 1..2, "/a", Zxid(10), Version(1)),
             write(2, 3..4, "/a", Zxid(1 << 32), Version(2)),
-            stale(3, 5..6, "/a"),
+            synced_read(3, 5..6, "/a"),
         ]
     };
-    assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/b")]));
-    assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, 16..17, "/a")]));
+    assert_violations(NO_VIOLATION, check_syncs, two_leaders().into_iter().chain([synced_read(4, 16..17, "/b")]));
+    assert_violations(ONE_VIOLATION, check_syncs, two_leaders().into_iter().chain([synced_read(4, 16..17, "/a")]));
 }
 
 #[test]
 fn data_is_written_once_and_is_not_lost() {
     use values::check;
     let first = || write(1, 1..2, "/a", Zxid(10), Version(1));
-    let failed = |id: u64, outcome| op(id, WRITER, consecutive_times(id), set("/a"), outcome);
+    let unacknowledged_write = |id: u64, outcome| op(id, WRITER, consecutive_times(id), set("/a"), outcome);
     let written = revision(Zxid(10), Version(1), WrittenBy(1));
     let written_again = revision(Zxid(20), Version(2), WrittenBy(1));
 
-    // Write 2 has an unknown outcome, so a read may show its data. An acknowledged write must not
-    // be lost.
+    // Write 2 has an unknown outcome, so a read may show its data.
     let steps = [
         first(),
-        failed(2, unknown()),
+        unacknowledged_write(2, unknown()),
         write(3, 5..6, "/a", Zxid(30), Version(3)),
         read(4, READER, 4..5, "/a", revision(Zxid(20), Version(2), WrittenBy(2))),
     ];
     assert_violations(
-        0,
+        NO_VIOLATION,
         check,
         steps.into_iter().chain([final_node("/a", revision(Zxid(30), Version(3), WrittenBy(3)))]),
     );
-    assert_violations(1, check, [first(), write(2, 3..4, "/a", Zxid(20), Version(2)), final_node("/a", written)]);
+    // Write 2 was acknowledged, but the final state lacks it.
+    assert_violations(
+        ONE_VIOLATION,
+        check,
+        [first(), write(2, 3..4, "/a", Zxid(20), Version(2)), final_node("/a", written)],
+    );
     // A write was applied twice: the node has version 2, although there was only one write.
-    assert_violations(1, check, [write(1, 1..2, "/a", Zxid(20), Version(2)), final_node("/a", written_again)]);
+    assert_violations(
+        ONE_VIOLATION,
+        check,
+        [write(1, 1..2, "/a", Zxid(20), Version(2)), final_node("/a", written_again)],
+    );
     // Likewise if the data of operation 1 is read at two versions.
     assert_violations(
-        1,
+        ONE_VIOLATION,
         check,
-        [failed(1, unknown()), read(2, READER, 3..4, "/a", written), read(3, READER, 5..6, "/a", written_again)],
+        [
+            unacknowledged_write(1, unknown()),
+            read(2, READER, 3..4, "/a", written),
+            read(3, READER, 5..6, "/a", written_again),
+        ],
     );
-    // The data was refused, or belongs to another node.
-    assert_violations(1, check, [failed(1, refused()), read(2, READER, 3..4, "/a", written)]);
-    assert_violations(1, check, [first(), read(2, READER, 3..4, "/b", written)]);
-    // The data has no writer. During a run, the writer's record could still arrive, so this counts
-    // only once there is a final state, even an empty one.
-    assert_violations(1, check, [read(2, READER, 3..4, "/b", written), edit_final_state(|_| ())]);
+    // A read returns the data of a refused write, or of a write to another node.
+    assert_violations(ONE_VIOLATION, check, [unacknowledged_write(1, refused()), read(2, READER, 3..4, "/a", written)]);
+    assert_violations(ONE_VIOLATION, check, [first(), read(2, READER, 3..4, "/b", written)]);
+    // A read returns the data of operation 1, which is not in the history. That is a violation only
+    // after the run, when all records have arrived. The empty final state marks the run as over.
+    assert_violations(ONE_VIOLATION, check, [read(2, READER, 3..4, "/b", written), edit_final_state(|_| ())]);
 }
 
 #[test]
@@ -512,13 +556,13 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     // A read must show every change that was reported before it began. And the events for all
     // changes that it shows must arrive before its reply.
     for Persistent { violations, changes, events_before_read, events_after_read } in [
-        Persistent { violations: 0, changes: 0, events_before_read: 0, events_after_read: 0 },
-        Persistent { violations: 0, changes: 2, events_before_read: 2, events_after_read: 2 },
+        Persistent { violations: NO_VIOLATION, changes: 0, events_before_read: 0, events_after_read: 0 },
+        Persistent { violations: NO_VIOLATION, changes: 2, events_before_read: 2, events_after_read: 2 },
         // Two more changes may have happened after the server answered the read.
-        Persistent { violations: 0, changes: 4, events_before_read: 3, events_after_read: 6 },
+        Persistent { violations: NO_VIOLATION, changes: 4, events_before_read: 3, events_after_read: 6 },
         // One event too few, and then one too many.
-        Persistent { violations: 1, changes: 2, events_before_read: 0, events_after_read: 1 },
-        Persistent { violations: 1, changes: 2, events_before_read: 3, events_after_read: 3 },
+        Persistent { violations: ONE_VIOLATION, changes: 2, events_before_read: 0, events_after_read: 1 },
+        Persistent { violations: ONE_VIOLATION, changes: 2, events_before_read: 3, events_after_read: 3 },
     ] {
         let first_version = 3;
         let seen = Observation::PersistentWatch {
@@ -544,12 +588,12 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     let zxids_when_set = (1, 1);
     let changed = (1, 2);
     for OneShot { violations, zxids_when_read, fired } in [
-        OneShot { violations: 0, zxids_when_read: zxids_when_set, fired: false },
-        OneShot { violations: 0, zxids_when_read: changed, fired: true },
+        OneShot { violations: NO_VIOLATION, zxids_when_read: zxids_when_set, fired: false },
+        OneShot { violations: NO_VIOLATION, zxids_when_read: changed, fired: true },
         // The node may have changed just after the read.
-        OneShot { violations: 0, zxids_when_read: zxids_when_set, fired: true },
+        OneShot { violations: NO_VIOLATION, zxids_when_read: zxids_when_set, fired: true },
         // The read shows a change, so the watch must have fired.
-        OneShot { violations: 1, zxids_when_read: changed, fired: false },
+        OneShot { violations: ONE_VIOLATION, zxids_when_read: changed, fired: false },
     ] {
         let path = "/a".into();
         let watch_kind = "data".into();

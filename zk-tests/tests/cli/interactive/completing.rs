@@ -98,7 +98,7 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
         "set config\tone",
         "set tw\ttwo",
         "set ../app/ot\tthree",
-        // Becomes `acl set`. Only bob may then read the node, so `get` fails below.
+        // Becomes `acl set other …`. Only bob may then read the node, so `get` fails below.
         "acl s\tother digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:r world:anyone:ca",
         // This line contains a password, so it must stay out of the history.
         "zk digest bob:secret",
@@ -137,7 +137,7 @@ fn create_names_that_need_quoting(zk: &Zk) -> Vec<(String, usize)> {
     // These prefixes already contain special characters: `:`, `=` and `@`, at which bash splits
     // words, and characters that the user has escaped.
     let partly_typed =
-        [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
+        [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), (r"/0/\$\(echo\ ", 0), (r#""/5/a\\b "#, 5)];
     prefixes.extend(partly_typed.map(|(word, number)| (word.to_owned(), number)));
     prefixes
 }
@@ -188,6 +188,7 @@ fn an_old_completion_script_gets_no_name_that_it_would_execute() {
     let (_server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a$(x)\ncreate '/a b'").ok();
 
-    // Old scripts call `zk complete` like this, and do not escape `$(x)`, so that name is omitted.
+    // Completion scripts from older releases call `zk complete` like this. They do not escape
+    // `$(x)`, so the shell would execute it. `zk` must therefore omit that name.
     assert_eq!(zk.run_words(&["complete", "--", "zk get \"/a"]).ok(), "/a b\n");
 }

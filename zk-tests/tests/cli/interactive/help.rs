@@ -37,7 +37,7 @@ fn help_is_the_documentation() {
 }
 
 #[test]
-fn the_command_help_prints_what_the_option_prints() {
+fn the_help_command_prints_the_same_as_the_help_option() {
     let (_server, zk) = in_memory();
     for command in ["", "import", "acl", "acl set", "mntr"] {
         assert_eq!(zk.ok(&format!("help {command}")), zk.ok(&format!("{command} --help")), "{command}");
@@ -81,7 +81,7 @@ fn isolated_arguments(line: &str, closed_port: &str, empty_folder: &str) -> Vec<
 }
 
 #[test]
-fn the_tour_in_the_docs_consists_of_command_lines() {
+fn every_command_line_in_the_docs_is_valid() {
     let docs = read_cli_docs();
     let root = temp_folder("tour-root");
     let closed = ClosedPort::new();
@@ -91,7 +91,8 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
     for line in &lines {
         let words = isolated_arguments(line, &nowhere, &root.display().to_string());
         // There is no server, and the files do not exist, but each command line must be valid.
-        // So it may fail, but not with `USAGE`. Commands that run a program fail with `ZK_FAILED`.
+        // So it may fail, but not with `USAGE`. Commands that run a child program, such as `lock`,
+        // report their own failures as `ZK_FAILED`.
         let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
         let outcome = Outcome::of(output);
         assert!(
@@ -99,5 +100,5 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
             "{line}: {outcome}"
         );
     }
-    assert!(lines.len() > 15, "the tour is found");
+    assert!(lines.len() > 15, "too few command lines were found in docs/cli.md");
 }

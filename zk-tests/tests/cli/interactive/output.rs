@@ -51,6 +51,7 @@ fn a_long_walk_shows_its_progress_only_on_a_terminal() {
     let shown = String::from_utf8(output.stdout).unwrap();
     let piped = zk.run("rm -r /u");
 
+    // The total is `/t` and its 300 children.
     assert!(shown.contains("deleting [") && shown.contains(" of 301"), "{shown:?}");
     assert!(shown.ends_with("\r\u{1b}[K"), "the line is erased: {shown:?}");
     assert_eq!(piped.code, Some(0));
@@ -59,7 +60,7 @@ fn a_long_walk_shows_its_progress_only_on_a_terminal() {
 }
 
 #[test]
-fn a_closed_output_hides_no_error_and_ends_no_work() {
+fn with_stdout_closed_a_command_still_does_its_work_and_reports_errors() {
     let (server, zk) = in_memory();
     // Names of 1,000 digits, so that the results overflow the output buffer while `rm` still works.
     let trees: Vec<_> = (0..20).map(|number| format!("/{number:01000}")).collect();
@@ -71,6 +72,7 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
         command.stdout(std::os::fd::OwnedFd::from(output)).stderr(Stdio::piped()).spawn().unwrap()
     };
 
+    // `/none` is missing, which must set the exit code. All other nodes must still be deleted.
     let removed = without_reader(&format!("--json rm -r /none {}", trees.join(" "))).wait().unwrap();
     assert_eq!(removed.code(), Some(exit::NO_NODE));
     // Only `/zookeeper` is left.
@@ -79,8 +81,8 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
     // `create -e` must keep its ephemeral node, although it cannot print the path.
     let mut holder = without_reader("create -e /me");
     let stderr = std::io::BufRead::lines(std::io::BufReader::new(holder.stderr.take().unwrap()));
-    let holds = stderr.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");
+    let is_holding_node = stderr.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");
     holder.kill().unwrap();
     holder.wait().unwrap();
-    assert!(holds);
+    assert!(is_holding_node);
 }

@@ -1,13 +1,14 @@
 //! Scripts for `zk shell`: error handling, and compatibility with scripts for zkCli.
 //!
 //! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
-//! and returns stdout. `fails` asserts an exit code and parts of stderr.
+//! and returns stdout. `fails` asserts an exit code and parts of stderr. `exits_with` also asserts
+//! all of stdout, which is its second argument.
 
 use crate::prelude::*;
 
 // An unset variable leaves an empty path or a double slash, as in `"$NODE"` or `/app/$NAME/`.
 #[test]
-fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
+fn an_empty_path_or_a_double_slash_is_refused() {
     let (server, zk) = in_memory();
     zk.ok("create -p /app/a/b");
     for line in
@@ -68,7 +69,7 @@ fn on_a_terminal_a_final_slash_needs_confirmation() {
 }
 
 #[test]
-fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
+fn piped_lines_run_as_they_arrive_and_child_programs_cannot_consume_them() {
     let (_server, zk) = in_memory();
     let mut shell = zk.start("shell");
     let mut input = shell.stdin.take().unwrap();
@@ -99,7 +100,7 @@ fn data_may_begin_with_a_hash() {
 }
 
 #[test]
-fn lines_may_end_in_any_way() {
+fn lines_may_end_in_lf_crlf_or_cr() {
     for end in ["\n", "\r\n", "\r"] {
         let (_server, zk) = in_memory();
         let script = ["# nodes", "create /a 1", "", "create /b 2", "get /none", ""].join(end);
@@ -160,7 +161,7 @@ fn each_kind_of_failure_names_its_line() {
 }
 
 #[test]
-fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
+fn a_script_continues_after_lock_and_with_keep_going_after_a_failure() {
     let (_server, zk) = in_memory();
     assert_eq!(zk.run_with_stdin("shell", "lock /lock -- true\ncreate /a\n").ok(), "/a\n");
 
@@ -178,7 +179,8 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 #[test]
 fn data_is_not_taken_for_help() {
     let (_server, zk) = in_memory();
-    // `-host` begins with `-h`, but must not print the help and succeed.
+    // `-host` begins with `-h`, but must not print the help and succeed. The error advises putting
+    // such data after `--`.
     zk.run("set /a -host").fails(exit::USAGE, &["after --"]);
     zk.run_with_stdin("shell", "set /a -host\n").fails(exit::USAGE, &["after --"]);
 }

@@ -46,14 +46,14 @@ fn control_characters_are_escaped_on_a_terminal() {
         assert!(text.contains("202e"), "{line}: {text:?}");
     }
     assert!(zk.on_terminal("get /a").stdout_text().contains(ESCAPED));
-    assert_eq!(zk.ok("get /a"), CONTROL_SEQUENCES, "a pipe gets it as it is");
+    assert_eq!(zk.ok("get /a"), CONTROL_SEQUENCES, "output to a pipe must not be escaped");
     assert_eq!(zk.json("get /a")[0]["data"], CONTROL_SEQUENCES);
 }
 
 /// Without a file argument, `import` and `multi` read standard input. On a terminal, that would
 /// look like a hang, so they print the correct usage instead.
 #[test]
-fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
+fn on_a_terminal_a_missing_file_argument_is_a_usage_error() {
     if skip::without_program("script") {
         return;
     }
@@ -61,7 +61,7 @@ fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
     for (line, message) in [
         // The user forgot the node path, and `config.json` is not a valid node path.
         ("import config.json", "zk import /PATH FILE"),
-        // This file name is a valid node path, so it is the file that seems to be missing.
+        // `zk` takes `/config.json` as the node path, so the file argument is missing.
         ("import /config.json", "zk import /PATH FILE"),
         ("multi", "zk multi -"),
     ] {

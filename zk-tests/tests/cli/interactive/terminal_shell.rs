@@ -21,7 +21,7 @@ impl TerminalShell {
 
     fn start(zk: &Zk, line: &str) -> Self {
         let mut command = terminal_command(line);
-        // Copies `PATH`, `ZK_SERVERS` and `HOME`. This `sh` never runs.
+        // Build an `sh` command only to copy its environment: `PATH`, `ZK_SERVERS` and `HOME`.
         command.envs(zk.external_command("sh").get_envs().filter_map(|(name, value)| Some((name, value?))));
         command.env("TERM", "xterm");
         Self { terminal: Running::of(command) }

@@ -6,8 +6,8 @@ use zk_testing::sim::Rng;
 
 use super::TRAFFIC_PASSES;
 
-/// The longest pause. Even with a pass added, it is below a third of the session timeout, so a
-/// heartbeat that it delays is still in time.
+/// The upper limit of `Conditions::pause`. The pause plus `pass_time` stays below a third of the
+/// session timeout, so a delayed heartbeat still arrives in time.
 const MAX_PAUSE: Duration = Duration::from_millis(2_500);
 
 /// The load and the timing of one run.

@@ -27,8 +27,8 @@ pub(super) enum NextStep {
 
 /// One way to drive the machine of a [`Program`], the application code under test.
 pub(super) trait EventLoop<P: Program> {
-    /// Whether the machine reads the clock of the [`Network`] instead of the real one. It is false
-    /// for `MioLoop`, which uses a real socket.
+    /// Whether the machine reads the clock of the [`Network`] instead of the real one. It is true
+    /// for all loops in this file.
     const HAS_VIRTUAL_TIME: bool = true;
     /// The number of passes within which a result or a watch event must arrive. A large write or a
     /// burst of events takes three passes, and several of those can queue up.
@@ -91,7 +91,7 @@ impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
     }
 }
 
-/// A loop that makes each call of [`Machine`] itself.
+/// A loop that calls the `handle_*` and `poll_*` methods of [`Machine`] directly.
 pub(super) struct ManualLoop<M> {
     machine: M,
     network: Network,
@@ -101,7 +101,7 @@ pub(super) struct ManualLoop<M> {
 }
 
 #[derive(PartialEq)]
-enum Input {
+enum InputState {
     Drained,
     /// The machine wants no more for now. Bytes may be unread, so the loop must not wait.
     Backpressured,
@@ -117,17 +117,17 @@ impl<M: Machine> ManualLoop<M> {
 
     /// Passes received bytes to the machine, for as long as it wants them. The stream is
     /// non-blocking, so a read error means that no bytes are waiting.
-    fn receive(&mut self) -> Input {
-        let Some(link) = self.link else { return Input::Drained };
+    fn receive(&mut self) -> InputState {
+        let Some(link) = self.link else { return InputState::Drained };
         let mut buffer = [0; 4096];
         // After backpressure, `input` may still hold frames from the previous pass.
         self.machine.handle_input(link, &mut self.input, self.network.now());
         while self.machine.wants_input() {
-            let Ok(count) = self.network.read(&mut buffer) else { return Input::Drained };
+            let Ok(count) = self.network.read(&mut buffer) else { return InputState::Drained };
             self.input.extend_from_slice(&buffer[..count]);
             self.machine.handle_input(link, &mut self.input, self.network.now());
         }
-        Input::Backpressured
+        InputState::Backpressured
     }
 
     /// Writes the pending output. Returns whether the stream has accepted all of it. A write error
@@ -148,7 +148,7 @@ impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
 
     fn run_once(&mut self, program: &mut P) -> NextStep {
         let now = self.network.now();
-        let input = self.receive();
+        let input_state = self.receive();
         program.work(&mut self.machine);
         if self.machine.poll_timeout().is_some_and(|due| due <= now) {
             self.machine.handle_timeout(now);
@@ -166,7 +166,7 @@ impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
             self.output = Some(bytes);
         }
         let has_work = self.machine.poll_work(&mut Context::from_waker(&self.network.waker()), now).is_ready();
-        if has_work || input == Input::Backpressured {
+        if has_work || input_state == InputState::Backpressured {
             NextStep::Again
         } else {
             NextStep::Wait(self.machine.poll_timeout())
@@ -189,7 +189,7 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
     fn run_once(&mut self, program: &mut P) -> NextStep {
         let Self { inner, links } = self;
         let now = inner.network.now();
-        let input = inner.receive();
+        let input_state = inner.receive();
         program.work(&mut inner.machine);
         loop {
             if let Some(link) = inner.link {
@@ -202,7 +202,7 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
                 Action::Close(_) => panic!("the connection is lost"),
                 Action::Dial { link, .. } => inner.open(link),
                 Action::Write { bytes, .. } => inner.output = Some(bytes),
-                Action::Wait { timeout, .. } if input == Input::Drained => {
+                Action::Wait { timeout, .. } if input_state == InputState::Drained => {
                     return NextStep::Wait(timeout.map(|timeout| now + timeout));
                 }
                 Action::Wait { .. } | Action::Work => return NextStep::Again,

@@ -2,8 +2,8 @@
 //! one iteration of that loop. It drives the session only once, for example with one `Pump::turn`.
 //!
 //! On a healthy server, the session survives, each result and event arrives within a bounded number
-//! of passes, and the code after `close` runs. A seed draws the [`Conditions`], which a failure
-//! prints. `ZK_TEST_ROTATION` shifts the seeds.
+//! of passes, and the code after `close` runs. Each seed gives random [`Conditions`], which are
+//! printed on failure. Set `ZK_TEST_ROTATION` to a number to test another range of seeds.
 //!
 //! Each test pairs a *program*, which uses a raw `Session` or a `Client`, with a loop around one of
 //! the embedding APIs.
@@ -68,17 +68,17 @@ fn a_client_on_poll_action() {
 }
 
 #[test]
-fn a_session_on_single_steps() {
+fn a_session_in_a_manual_loop() {
     check::<SessionProgram, ManualLoop<_>>();
 }
 
 #[test]
-fn a_client_on_single_steps() {
+fn a_client_in_a_manual_loop() {
     check::<ClientProgram, ManualLoop<_>>();
 }
 
 #[test]
-fn a_client_on_an_io() {
+fn a_client_on_a_custom_async_io() {
     check::<ClientProgram, IoLoop>();
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A *pass* is one iteration of the event loop under test. The server answers once per pass, in
 //! `Network::advance`. `Network` also supplies the loop's clock and waker, a second session (the
-//! *writer*) that causes watch events, and calls from another thread.
+//! *helper*) that causes watch events, and calls from another thread.
 //!
 //! A loop can use a `Network` directly as its stream. A loop that opens real sockets connects to
 //! its listener instead, and the test copies bytes between that socket and the `Network`.
@@ -62,13 +62,13 @@ struct State {
     /// Plain text that the server has not handled yet.
     server_input: BytesMut,
     to_client: VecDeque<u8>,
-    /// Whether a write would have blocked since the last wait.
+    /// Whether a write has returned `WouldBlock` since the last `take_wakeup`.
     was_blocked: bool,
     /// A client call that `run_concurrent_call` will make from another thread.
     concurrent_call: Option<Box<dyn FnOnce() + Send>>,
     /// The session that changes the watched node, and its connection.
-    writer: Session<u32>,
-    writer_connection: ConnectionId,
+    helper: Session<u32>,
+    helper_connection: ConnectionId,
 }
 
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl Network {
         let mut state = State {
             conditions,
             connection: server.connect(([127, 0, 0, 1], 1).into(), now),
-            writer_connection: server.connect(([127, 0, 0, 1], 2).into(), now),
+            helper_connection: server.connect(([127, 0, 0, 1], 2).into(), now),
             server,
             tls,
             dials: 0,
@@ -101,12 +101,12 @@ impl Network {
             to_client: VecDeque::new(),
             was_blocked: false,
             concurrent_call: None,
-            writer: crate::virtual_server::session("zk1"),
+            helper: crate::virtual_server::session("zk1"),
         };
-        // Connect the writer, and let it create the two nodes.
-        state.writer.handle_timeout(now);
-        let Wants::Link { id, .. } = state.writer.wants() else { panic!("a new session wants a link") };
-        state.writer.handle_connected(id, now);
+        // Connect the helper, and let it create the two nodes.
+        state.helper.handle_timeout(now);
+        let Wants::Link { id, .. } = state.helper.wants() else { panic!("a new session wants a link") };
+        state.helper.handle_connected(id, now);
         state.submit(&Create2::new(WATCHED_PATH, b""), now);
         state.submit(&Create2::new(WRITTEN_PATH, b""), now);
         Self {
@@ -142,7 +142,7 @@ impl Network {
     }
 
     pub(super) fn has_client_session(&self) -> bool {
-        // One session is always the writer's.
+        // One session is always the helper's.
         self.state.borrow().server.sessions().len() > 1
     }
 
@@ -166,7 +166,7 @@ impl Network {
         let now = self.now() + time;
         *self.now.lock().unwrap() = now;
         state.server.handle_timeout(now);
-        state.run_writer(now);
+        state.run_helper(now);
     }
 
     pub(super) fn change_watched_node(&self) {
@@ -185,7 +185,8 @@ impl Network {
         is_woken || is_writable || !state.to_client.is_empty() || deadline.is_some_and(|due| due <= self.now())
     }
 
-    /// Lets another thread make a call during the next write, or else at the end of the pass.
+    /// Schedules `call` to run on another thread while the loop is inside its next
+    /// `Network::write`. If the loop writes nothing, the test runs `call` at the end of the pass.
     pub(super) fn schedule_concurrent_call(&self, call: impl FnOnce() + Send + 'static) {
         self.state.borrow_mut().concurrent_call = Some(Box::new(call));
     }
@@ -198,27 +199,27 @@ impl Network {
 }
 
 impl State {
-    /// Sends a request in the writer's session.
+    /// Sends a request in the helper's session.
     fn submit(&mut self, request: &impl Request, now: Instant) {
         let unused_tag = 0;
-        self.writer.submit(request, unused_tag, SubmitOptions::default()).unwrap();
-        self.run_writer(now);
+        self.helper.submit(request, unused_tag, SubmitOptions::default()).unwrap();
+        self.run_helper(now);
     }
 
-    /// Runs the writer's timers, and exchanges its bytes with the server. Discards its events.
-    fn run_writer(&mut self, now: Instant) {
-        self.writer.handle_timeout(now);
-        let Wants::Link { id, .. } = self.writer.wants() else { panic!("the writer has lost its link") };
-        while let Some(transmit) = self.writer.poll_transmit(id, now) {
+    /// Runs the helper's timers, and exchanges its bytes with the server. Discards its events.
+    fn run_helper(&mut self, now: Instant) {
+        self.helper.handle_timeout(now);
+        let Wants::Link { id, .. } = self.helper.wants() else { panic!("the helper has lost its link") };
+        while let Some(transmit) = self.helper.poll_transmit(id, now) {
             let mut bytes = BytesMut::new();
             bytes.put(transmit);
-            self.server.handle_input(self.writer_connection, &mut bytes, now);
+            self.server.handle_input(self.helper_connection, &mut bytes, now);
             // The server has consumed the requests, so the same buffer can take the replies.
-            while let Some(reply) = self.server.poll_transmit(self.writer_connection) {
+            while let Some(reply) = self.server.poll_transmit(self.helper_connection) {
                 bytes.put(reply);
             }
-            self.writer.handle_input(id, &mut bytes, now);
-            while self.writer.poll_event().is_some() {}
+            self.helper.handle_input(id, &mut bytes, now);
+            while self.helper.poll_event().is_some() {}
         }
     }
 

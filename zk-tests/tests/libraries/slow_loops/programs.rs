@@ -41,7 +41,7 @@ pub(super) struct Progress {
     pub(super) has_closed: bool,
 }
 
-/// A program. It panics if a call fails.
+/// The application code that an event loop runs. It panics if a request fails.
 pub(super) trait Program: Sized {
     /// The sans-IO state machine that the loop drives: a session with optional TLS, or a client's
     /// driver.
@@ -111,8 +111,8 @@ impl Program for SessionProgram {
                 Event::Reply { tag: Tag::Write, result: Ok(_) } => self.progress.results += 1,
                 Event::Watch { .. } => self.progress.events += 1,
                 Event::State(State::Ended(End::Closed)) => self.progress.has_closed = true,
-                // Only closing may cause other events. Before that, one means a failed call or a
-                // lost connection.
+                // Other events are expected only after `close`. Any earlier, they mean a failed
+                // call or a lost connection.
                 other => assert!(self.wants_close, "{other:?}"),
             }
         }
@@ -134,7 +134,7 @@ impl Program for SessionProgram {
 pub(super) struct ClientProgram {
     client: Client,
     network: Network,
-    /// Whether writes start as if from another thread, in the middle of a loop iteration.
+    /// Whether writes start on another thread, in the middle of a loop iteration.
     calls_from_thread: bool,
     guard: Rc<Cell<Option<LockGuard>>>,
     tasks: Vec<Pin<Box<dyn Future<Output = ()>>>>,

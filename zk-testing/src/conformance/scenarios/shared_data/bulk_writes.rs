@@ -132,8 +132,8 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
     // The first transaction times out at 500 ms. The loop below then ends the delay, and the second
-    // transaction is sent. Replies keep their order, so its reply waits for the first one, which
-    // arrives at 625 ms. That is well within its own limit.
+    // transaction is sent. Replies keep their order, so both arrive at 625 ms, when the second
+    // transaction has used only 125 ms of its timeout.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -150,7 +150,7 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
 }
 
 /// A transaction can be much larger in the server's log than its operations suggest. The client
-/// keeps it within 512 KiB there, half of what a 3.4 follower accepts.
+/// must keep each log entry within 512 KiB, which is half of what a ZooKeeper 3.4 follower accepts.
 ///
 /// Here, an ACL or a chroot adds at least 4 kB to each of 200 creates. That makes 800 kB, so the
 /// client must split them.
@@ -209,7 +209,8 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write_all(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // In these two cases, `throttle_request` affects a single write instead of a transaction.
+    // Above, a whole batch was throttled. The next two cases add `FORCES_SINGLE_WRITES` to the
+    // batch, so each throttled `multi` holds only one write.
     assert_retry_undoes_no_later_write(&server, &client).await;
     assert_child_is_retried_after_throttled_parent(&server, &client).await;
 }
@@ -227,7 +228,7 @@ async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client
     client.create("/c", b"").await.unwrap();
     let written = write_all(client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
-    assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "it would undo a later write");
+    assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "the first write must not be retried");
     assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
 }
@@ -255,8 +256,8 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
         Op::Create(Create2::new(&format!("/{number}-"), b"").mode(mode)).into_owned()
     };
 
-    // Creates 30 nodes, and then the first three again. Of those three, the two that are not
-    // sequential fail with `NodeExists`, and must not be counted.
+    // Creates 30 nodes, and then repeats the first three creates. `/1-` is sequential, so it adds a
+    // node. `/0-` and `/2-` fail with `NodeExists`, and must not raise the metric.
     write_all(&client, (0..30).chain(0..3).map(create).collect()).await;
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
     assert_eq!(bytes_in_metric(), bytes_on_server());
@@ -270,7 +271,7 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
     write_all(&client, vec![Op::delete("/6-", None), Op::delete("/2-", None)]).await;
     assert!(
         bytes_in_metric() == bytes_on_server() && bytes_in_metric() < before,
-        "{} and {}",
+        "the metric has {} bytes and the server {}; they must be equal, and below {before}",
         bytes_in_metric(),
         bytes_on_server()
     );

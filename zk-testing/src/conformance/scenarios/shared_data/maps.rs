@@ -84,9 +84,10 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     assert!(with_timeout(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
     let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
-    // Two changes that keep the values must still outdate `view`. First, "a" is rewritten.
+    // Any write since `view` must make `compare_and_set` decline, even if the value stays the same.
+    // First, "a" is rewritten.
     client.set_data("/settings/a", b"0").await.unwrap();
-    // Second, "a/b" is recreated, which also leaves its version unchanged.
+    // Second, "a/b" is recreated, so that even its version is the same as before.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
     for key in ["a", "a/b"] {
         let outcome = with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
@@ -125,8 +126,8 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     // The entry can be set again.
     assert!(with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
-    // The node must be persistent. Other recipes may create parents as containers, but the server
-    // would delete a container, and this entry with it, once "a/b" is removed.
+    // The node of "a" must be persistent. If it were a container, the server would delete it, and
+    // this entry with it, once "a/b" is removed.
     let stat = client.exists("/settings/a").await.unwrap().unwrap();
     assert_eq!(stat.ephemeral_owner, SessionId(0));
 }

@@ -2,7 +2,7 @@
 //! [`update()`].
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
-//! disconnects them, and `mend` allows reconnects again.
+//! disconnects those clients, and `mend` allows reconnects again.
 //!
 //! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
@@ -43,7 +43,7 @@ pub async fn data_that_is_no_number_is_an_error_until_it_is_overwritten(context:
         let corrupt = NumberError::Corrupt("x".into());
         assert_eq!(with_timeout(number.get()).await.unwrap_err(), corrupt);
         assert_eq!(with_timeout(number.add(1)).await.unwrap_err(), corrupt);
-        assert_eq!(client.get_data("/corrupt").await.unwrap().0, "x", "it is left alone");
+        assert_eq!(client.get_data("/corrupt").await.unwrap().0, "x", "the corrupt data must stay unchanged");
 
         assert_eq!(with_timeout(number.set(7)).await.unwrap(), Outcome::Applied(()));
         assert_eq!(with_timeout(number.get()).await.unwrap(), 7);
@@ -121,7 +121,7 @@ pub async fn an_update_can_create_change_and_delete_a_node(context: TestContext)
     assert!(created.await.unwrap().applied().is_some());
 
     let changed = with_timeout(update(&client, "/updated/node", |found| {
-        let found = found.expect("it was made");
+        let found = found.expect("the first update created the node");
         assert_eq!(&*found.data, &b"one"[..]);
         assert_eq!(found.stat.version, 0);
         Change::set("two")
@@ -239,11 +239,11 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
     for expected in [-2, -1, 0] {
         assert_eq!(third.take().await, Ok(expected));
     }
-    // `third` has left the number at 1. Now it goes back, as after a restore from a backup. The
-    // allocator must fail, or it would give out -1 and 0 again.
+    // `third` has left the number at 1. Lower it, as a restore from a backup would. The allocator
+    // must fail, or it would give out -1 and 0 again.
     _ = number.set(-1).await.unwrap();
-    // The first call finds -1 only by adding its block of 1, which leaves 0. Later calls only read
-    // the number, so it stays 0.
+    // The first `take` reserves a block as usual: it raises the number from -1 to 0, and reports
+    // the -1. After that error, `take` only reads the number, and so finds 0 each time.
     for found in [-1, 0, 0, 0] {
         assert_eq!(third.take().await, Err(NumberError::WentBack { expected: 1, found }));
     }

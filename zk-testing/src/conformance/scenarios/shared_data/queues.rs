@@ -1,7 +1,9 @@
 //! Conformance scenarios for [`Queue`], [`PriorityQueue`] and [`DelayQueue`], which delete an item
 //! when it is taken.
-//!
 //! A *layout* sets the node names and data format, for compatibility with Curator or kazoo.
+//!
+//! If the reply to its delete is lost, a consumer may not know whether it or another consumer took
+//! the item. It still gets the item, but `Taken::is_certain` is false.
 
 use std::{
     pin::pin,
@@ -22,7 +24,7 @@ use crate::conformance::{TestContext, child_names, error_code, losing_replies, p
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
 
-/// Returns an item's data, and asserts that no lost reply left in doubt which client took it.
+/// Returns an item's data, and asserts that the take is certain.
 fn text(taken: Taken) -> String {
     assert!(taken.is_certain(), "{taken:?}");
     String::from_utf8(taken.into_item().data().to_vec()).unwrap()
@@ -86,7 +88,7 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     assert_eq!(
         error_code(with_timeout(curator.take()).await),
         ErrorCode::NotEmpty,
-        "the foreign node blocks the queue, and the error says so"
+        "taking an item that has a child must fail"
     );
     client.delete(&format!("{first}/child")).await.unwrap();
     assert_eq!(with_timeout(curator.take()).await.unwrap().into_item().path(), first);
@@ -177,7 +179,7 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
     let clock = now.clone();
     let queue = DelayQueue::new(&client, "/queues/delay", move || at(clock.load(Ordering::Relaxed))).unwrap();
     assert_eq!(queue.put(at(3_600_000), b"in an hour").await.unwrap(), Put::Done);
-    // The name contains the due time in hexadecimal milliseconds.
+    // The name contains the due time in milliseconds: 3,600,000 is 0x36EE80.
     assert_eq!(child_names(&client, "/queues/delay").await, ["queue-|0036EE80|0000000000"]);
     assert_eq!(queue.try_take().await.unwrap(), None);
     assert_eq!(queue.peek().await.unwrap().expect("it is there").data(), "in an hour");
@@ -273,11 +275,11 @@ pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(conte
     losing_replies(&context, async |client, path, lost_write| {
         let native = Queue::new(&client, &path).unwrap();
         assert_eq!(with_timeout(native.put(b"native")).await.unwrap(), Put::Done);
-        assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
+        assert_eq!(native.len().await.unwrap(), 1, "the item must not be duplicated");
         let simple = native.layout(QueueLayout::Simple).put_again();
         assert_eq!(with_timeout(simple.put(b"simple")).await.unwrap(), Put::Done);
-        // Write 1 is the put of `simple`. The native item is not counted, because its name does not
-        // match the simple layout.
+        // Write 1 is the put of `simple`, so losing its reply duplicates that item. The native item
+        // is not counted, because its name does not match the simple layout.
         assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
     })
     .await;
@@ -288,6 +290,6 @@ pub async fn the_access_control_list_applies_to_entries_and_created_parents(cont
     let acl = Acl::read_only();
     let queue = Queue::new(&client, "/queue-with-acl").unwrap().acl(&acl);
     // The put creates the queue's node with the read-only ACL, which then forbids adding the item.
-    assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "its parents are created with the entry");
+    assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "the parent must be read-only");
     assert_eq!(client.get_acl("/queue-with-acl").await.unwrap().0, acl);
 }

@@ -2,8 +2,9 @@
 //! *release*.
 //!
 //! Each release is a node below `releases`, with a child for each setting. The node `current`, the
-//! *pointer*, names the release that subscribers see. While a release is incomplete, its publisher
-//! keeps an ephemeral marker below `writing`.
+//! *pointer*, names the release that subscribers see. `follow` creates a subscriber, and a *view*
+//! is a snapshot of what it sees. While a release is incomplete, its publisher keeps an ephemeral
+//! marker below `writing`.
 //!
 //! `losing_replies` reruns a closure, and each run loses the reply to a different write.
 
@@ -44,22 +45,22 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
     let publisher = raw_releases(&one, "/config");
-    let reader = raw_releases(&two, "/config").follow().unwrap();
-    assert!(with_timeout(reader.ready()).await.unwrap().value().is_none());
+    let subscriber = raw_releases(&two, "/config").follow().unwrap();
+    assert!(with_timeout(subscriber.ready()).await.unwrap().value().is_none());
 
     // None of these keys is a valid node name, so the recipe must escape them.
     let unusual_keys =
         Settings::from([("a/b".into(), "1".into()), ("..".into(), "2".into()), (String::new(), Bytes::new())]);
     let first = publish(&publisher, &unusual_keys).await;
-    let view = wait_for_release(&reader, |view| view.name() == Some(&first)).await;
+    let view = wait_for_release(&subscriber, |view| view.name() == Some(&first)).await;
     assert_eq!(view.value(), Some(&unusual_keys));
 
     let second = publish(&publisher, &settings(3, "x")).await;
-    let view = wait_for_release(&reader, |view| view.name() == Some(&second)).await;
+    let view = wait_for_release(&subscriber, |view| view.name() == Some(&second)).await;
     assert_eq!(view.value(), Some(&settings(3, "x")));
-    assert!(first < second, "numbers grow");
+    assert!(first < second, "a later release must have a higher name");
     let empty = publish(&publisher, &Settings::new()).await;
-    let view = wait_for_release(&reader, |view| view.name() == Some(&empty)).await;
+    let view = wait_for_release(&subscriber, |view| view.name() == Some(&empty)).await;
     assert_eq!(view.value(), Some(&Settings::new()));
     assert_eq!(with_timeout(publisher.list()).await.unwrap(), [first, second, empty]);
 }
@@ -71,7 +72,7 @@ pub async fn a_large_release_becomes_current_when_it_is_complete(context: TestCo
     publish(&releases, &settings(1, "small")).await;
     wait_for_release(&subscriber, |view| view.value().is_some()).await;
 
-    // More nodes and more bytes than one transaction takes.
+    // More nodes and more bytes than fit in one transaction.
     let mut large = settings(300, "large");
     large.extend([("one".into(), vec![1; 700_000].into()), ("two".into(), vec![2; 700_000].into())]);
     publish(&releases, &large).await;
@@ -203,7 +204,7 @@ pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
 
 pub async fn whichever_reply_is_lost_a_release_is_published_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
-        // With two settings in each transaction, the large release takes several writes.
+        // `batch(2)` puts two settings in each transaction, so the large release takes several.
         let releases = raw_releases(&client, &path).batch(2);
         let subscriber = releases.follow().unwrap();
         let small = publish(&releases, &settings(1, "small")).await;

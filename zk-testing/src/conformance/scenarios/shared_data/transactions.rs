@@ -51,7 +51,11 @@ pub async fn nodes_are_created_set_and_deleted_in_one_transaction(context: TestC
     let now = [data(&client, "/from").await, data(&client, "/to").await, data(&client, "/count").await];
     assert_eq!(now, [None, Some("job".into()), Some("2".into())]);
     let changed = client.exists("/count").await.unwrap().unwrap().mzxid;
-    assert_eq!(client.exists("/to/below").await.unwrap().unwrap().czxid, changed, "in one transaction");
+    assert_eq!(
+        client.exists("/to/below").await.unwrap().unwrap().czxid,
+        changed,
+        "both writes must have the same zxid"
+    );
 }
 
 pub async fn nodes_that_were_only_read_must_not_change_either(context: TestContext) {
@@ -78,7 +82,7 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
 
 pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext) {
     struct Case {
-        missing: &'static str,
+        read_path: &'static str,
         attempts: usize,
         written: &'static str,
     }
@@ -87,14 +91,14 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
     // In both cases, `/missing` is created between the read and the commit. That is a conflict only
     // in the first case: `/missing/far/below` still does not exist.
     let cases = [
-        Case { missing: "/missing", attempts: 2, written: "there" },
-        Case { missing: "/missing/far/below", attempts: 1, written: "missing" },
+        Case { read_path: "/missing", attempts: 2, written: "there" },
+        Case { read_path: "/missing/far/below", attempts: 1, written: "missing" },
     ];
-    for Case { missing, attempts, written } in cases {
+    for Case { read_path, attempts, written } in cases {
         let mut calls = 0;
         let outcome = with_timeout(transact(&client, POLICY, async |nodes: &mut Transaction| {
             calls += 1;
-            let is_missing = nodes.read(missing).await?.is_none();
+            let is_missing = nodes.read(read_path).await?.is_none();
             if calls == 1 {
                 client.create("/missing", b"").send().detach();
             }
@@ -102,13 +106,14 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
         }))
         .await;
 
-        assert_eq!(outcome.unwrap(), Outcome::Applied(()), "{missing}");
-        assert_eq!(calls, attempts, "{missing}");
-        assert_eq!(data(&client, "/act").await.unwrap(), written, "{missing}");
+        assert_eq!(outcome.unwrap(), Outcome::Applied(()), "{read_path}");
+        assert_eq!(calls, attempts, "{read_path}");
+        assert_eq!(data(&client, "/act").await.unwrap(), written, "{read_path}");
         client.delete("/missing").await.unwrap();
     }
-    // A transaction checks that a node is missing by creating and deleting it. Only `/act` remains.
-    assert_eq!(client.get_children("/").await.unwrap().0.len(), 1, "reading creates no node");
+    // ZooKeeper has no check that a node is missing, so the commit creates and deletes the node in
+    // one `multi`. That must leave nothing behind.
+    assert_eq!(client.get_children("/").await.unwrap().0.len(), 1, "only `/act` may remain");
 }
 
 pub async fn a_transaction_ends_with_its_retry_policy(context: TestContext) {

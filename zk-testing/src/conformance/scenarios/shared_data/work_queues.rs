@@ -72,7 +72,8 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
     for path in ["/kazoo", "/kazoo/entries", "/kazoo/taken"] {
         let owner = client.exists(path).await.unwrap().expect("it is there").ephemeral_owner;
-        assert_eq!(owner, SessionId(0), "{path} stays when it is empty: a waiting kazoo worker fails if it is deleted");
+        // A waiting kazoo worker fails if one of these nodes is deleted.
+        assert_eq!(owner, SessionId(0), "{path} must be persistent");
     }
 
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
@@ -111,12 +112,15 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     line.mend();
 
     assert_eq!(redelivery.item(), first_delivery.item(), "it is the same item");
-    // `expire` does not wait for the session timeout. So the client reconnects and learns of the
-    // expiry before it would presume the claim lost.
+    // `expire` has ended the session early, so the client reconnects before its own timer gives up
+    // the claim. The reported cause is therefore the expiry, not that timer.
     assert_eq!(with_timeout(first_delivery.lost()).await, Loss::SessionOver);
     wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
     assert_eq!(with_timeout(first_delivery.ack()).await.unwrap(), Settled::ClaimLost);
-    assert!(witness.exists(redelivery.item().path()).await.unwrap().is_some(), "another worker has claimed it");
+    assert!(
+        witness.exists(redelivery.item().path()).await.unwrap().is_some(),
+        "the late `ack` must not delete the item"
+    );
     assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
 }
 
@@ -126,7 +130,8 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
 pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    // The limit of 9 is never reached. It only turns on the counting of claims.
+    // The limit of 9 is never reached. It only makes each claim raise the item's version, by which
+    // `ack` detects a later claim.
     let queue = queue_with_items(&client, "/work/claim", &["one"]).await.divert_after(9);
     let first_delivery = with_timeout(queue.take()).await.unwrap();
     other.delete(first_delivery.claim()).await.unwrap();
@@ -138,7 +143,7 @@ pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext
     assert_eq!(
         with_timeout(first_delivery.ack()).await.unwrap(),
         Settled::ClaimLost,
-        "the count tells the claims apart"
+        "`ack` must detect the second claim"
     );
     // The late acknowledgement must not delete the second claim. The `sync` waits for any delete
     // that the first client has queued.
@@ -154,7 +159,7 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     // A plain delete bypasses the queue, so it stands in for another client's.
     client.delete(delivery.item().path()).await.unwrap();
     assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone);
-    // The claim is deleted even so.
+    // Waits until the claim is deleted, which must happen even though the item was gone.
     while !child_names(&client, "/work/gone/taken").await.is_empty() {}
 }
 
@@ -245,7 +250,7 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
     assert_eq!(text(&first), "one");
     assert_eq!(first.item().key(), Some("a"));
 
-    assert_eq!(with_timeout(queue.remove("a")).await.unwrap(), 1, "the other one is claimed");
+    assert_eq!(with_timeout(queue.remove("a")).await.unwrap(), 1, "the claimed item must not be removed");
     assert_eq!(with_timeout(queue.remove("none")).await.unwrap(), 0);
     assert_eq!(with_timeout(first.requeue_at_tail()).await.unwrap(), Settled::Done);
 
