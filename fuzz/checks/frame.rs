@@ -4,7 +4,8 @@
 //! The first four input bytes are the frame size limit. Each read then starts with one byte `n`:
 //!
 //! * Below 0x80, the read is the next `n` input bytes.
-//! * Otherwise, it is `(n & 0x7F) + 1` KiB of 0x01. As a length, 0x01010101 exceeds every limit.
+//! * Otherwise, the read is `(n & 0x7F) + 1` KiB of the filler byte 0x01. Filler at the start of a
+//!   frame ends the stream with an error, because the length 0x01010101 exceeds every limit.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::wire::{FrameError, reserve_frame, split_frame};
@@ -84,7 +85,7 @@ fn split<'a>(reads: impl IntoIterator<Item = &'a [u8]>, limit: usize) -> Frames 
         // Buffers grow by doubling, so allow twice as much, and some slack for small ones.
         assert!(
             input.capacity() <= 2 * allowed_capacity + 1024,
-            "capacity {} for {allowed_capacity}",
+            "the buffer reserved {} bytes, but needs at most {allowed_capacity}",
             input.capacity()
         );
     }

@@ -26,12 +26,12 @@ fn check_path(path: &str) {
     assert_eq!(validate_name(path).is_ok(), is_name, "{path:?}");
     if let Err(error) = validate(path) {
         assert_eq!(error.path(), path);
-        // Messages name what is wrong with a path, and do not grow with it.
+        // The error message is not empty, and stays short even for a long path.
         assert!((1..1000).contains(&error.to_string().len()), "{path:?}: {error}");
         return;
     }
     for node in ancestors(path) {
-        assert!(validate(node).is_ok(), "{node:?} above {path:?}");
+        assert!(validate(node).is_ok(), "invalid ancestor {node:?} of {path:?}");
         match parent(node) {
             None => assert_eq!(node, "/"),
             Some("/") => assert_eq!(format!("/{}", name(node)), node),
@@ -55,15 +55,16 @@ fn check_chroot(root: &Chroot, path: &str) {
     // `server_parts` returns the same path in two pieces.
     let (first, second) = root.server_parts(path);
     assert_eq!(format!("{first}{second}"), server_path, "{path:?} under {root:?}");
-    // The other direction: a server path that is inside the chroot maps back to itself. The
-    // exception is a path such as `/app/zookeeper/config`, which does not get `/app` back.
+    // Now treat `path` as a server path: stripping the chroot and adding it again must restore it.
+    // The exception is the config node. Under `/app`, `/app/zookeeper/config` is stripped to
+    // `/zookeeper/config`, which is never prefixed.
     if let Some(client_path) = root.to_client(path) {
         assert!(validate(client_path).is_ok(), "{path:?} is {client_path:?} under {root:?}");
         let is_same = root.to_server(client_path) == path || client_path == CONFIG_NODE;
         assert!(is_same, "{path:?} is {client_path:?} under {root:?}");
     }
     // `join` nests chroots: `/a` joined with `/b` is `/a/b`. Without a chroot, `as_str` is empty.
-    let deeper = root.join(path).expect("a path below a root is a root");
+    let deeper = root.join(path).expect("a valid path can be joined to a chroot");
     let expected = if path == "/" { root.as_str().to_owned() } else { format!("{}{path}", root.as_str()) };
     assert_eq!(deeper.as_str(), expected);
 }

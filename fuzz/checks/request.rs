@@ -20,13 +20,17 @@ pub fn check(data: &[u8]) {
     }
     let encoded = encode(|out| request.encode(out));
     let Some(name) = request.op().request_record() else {
-        return assert!(encoded.is_empty(), "{request:?} has no record");
+        return assert!(encoded.is_empty(), "{request:?} should have no body");
     };
     let record = record_type(name).expect("the record of an operation is in the table");
     let mut input = Decoder::new(encoded.clone());
     let value = record.decode(&mut input).unwrap_or_else(|error| panic!("{error} in {request:?}"));
     assert_eq!(input.remaining(), 0, "trailing bytes after {name}: {request:?}");
-    assert_eq!(encode(|out| record.encode(&value, out).expect("it was decoded")), encoded, "{request:?}");
+    assert_eq!(
+        encode(|out| record.encode(&value, out).expect("a decoded record can be encoded")),
+        encoded,
+        "{request:?}"
+    );
 }
 
 fn encode(write: impl FnOnce(&mut Encoder<'_>)) -> Bytes {

@@ -105,10 +105,10 @@ fn check_roundtrip<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16
 }
 
 fn check_generic_codec(name: &str, record: &impl Debug, bytes: &Bytes) -> Value {
-    let by_name = record_type(name).expect("every name is in the table");
-    let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
+    let codec = record_type(name).expect("every name is in the table");
+    let value = codec.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
     let mut out = BytesMut::new();
-    by_name.encode(&value, &mut Encoder::new(&mut out)).expect("a decoded record fits its type");
+    codec.encode(&value, &mut Encoder::new(&mut out)).expect("a decoded record fits its type");
     assert_eq!(out, *bytes, "{record:?}");
     value
 }
@@ -118,7 +118,11 @@ fn check_truncated<T: Jute + Debug>(name: &str, record: &T, bytes: &Bytes, cut: 
     let truncated = Decoder::new(bytes.slice(..cut)).get::<T>();
     // The only optional field is `read_only`, the last byte of a connect request or response.
     let lacks_only_optional_field = name.starts_with("Connect") && cut + 1 == bytes.len();
-    assert!(truncated.is_err() || lacks_only_optional_field, "{record:?} of {} bytes cut at {cut}", bytes.len());
+    assert!(
+        truncated.is_err() || lacks_only_optional_field,
+        "{record:?} decodes from only {cut} of its {} bytes",
+        bytes.len()
+    );
 }
 
 /// Mutates `value`, and checks that the encoder writes either a valid record or nothing.
@@ -127,7 +131,10 @@ fn check_mutated(name: &str, mut value: Value, changes: &mut Unstructured<'_>) -
     let record = record_type(name).expect("every name is in the table");
     let mut out = BytesMut::new();
     if let Err(refused) = record.encode(&value, &mut Encoder::new(&mut out)) {
-        assert!(out.is_empty() && !refused.to_string().is_empty(), "{refused:?}, and {out:x?} of {value:?}");
+        assert!(
+            out.is_empty() && !refused.to_string().is_empty(),
+            "expected a message and no output for {value:?}, got {refused:?} and {out:x?}"
+        );
         return Ok(());
     }
     let mut input = Decoder::new(out.clone().freeze());

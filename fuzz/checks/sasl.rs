@@ -20,8 +20,8 @@ pub fn check(data: &[u8]) {
         return;
     }
     let server: Server = "zk1:2181".parse().expect("a server");
-    // The array stands in for random bytes. Any value would do.
-    let mut mechanism = DigestMd5::new("bob", PASSWORD).start(&server, [7; 16]);
+    let random_bytes = [7; 16];
+    let mut mechanism = DigestMd5::new("bob", PASSWORD).start(&server, random_bytes);
     assert!(check_step(mechanism.step(None)), "the exchange does not start");
     let mut rounds = 0;
     for token in tokens(data) {
@@ -51,7 +51,8 @@ fn check_step(step: Step) -> bool {
             assert!(!reason.0.is_empty() && !reason.0.contains(PASSWORD));
             false
         }
-        // Only a server that knows the password can prove it.
+        // `Done` means that the server has proved that it knows the password. The fuzzer cannot
+        // compute that proof.
         Step::Done => panic!("accepted a server that does not know the password"),
         other => panic!("unexpected variant: {other:?}"),
     }

@@ -1,4 +1,4 @@
-//! Generates the seed inputs of all fuzz targets, including those in `servers`.
+//! Generates the seed inputs of all fuzz targets, including those in the crate `fuzz/servers`.
 //!
 //! The module docs of each check describe its input format.
 //!
@@ -54,15 +54,17 @@ pub fn corpus_folder(target: &str) -> PathBuf {
 pub fn write(target: &str) {
     let folder = corpus_folder(target);
     for (path, data) in seeds() {
-        if path.starts_with(&folder) && !fs::read(&path).is_ok_and(|found| found == data) {
-            if let Err(error) = fs::create_dir_all(&folder).and_then(|()| fs::write(&path, data)) {
-                eprintln!("warning: cannot write the seed {}: {error}", path.display());
-            }
+        let is_up_to_date = || fs::read(&path).is_ok_and(|found| found == data);
+        if !path.starts_with(&folder) || is_up_to_date() {
+            continue;
+        }
+        if let Err(error) = fs::create_dir_all(&folder).and_then(|()| fs::write(&path, data)) {
+            eprintln!("warning: cannot write the seed {}: {error}", path.display());
         }
     }
 }
 
-/// Makes all seeds, by their paths.
+/// Returns all seeds, keyed by file path.
 pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     let mut seeds = BTreeMap::new();
     let mut add = |target: &str, name: &str, data: Vec<u8>| {
@@ -102,7 +104,7 @@ fn add_text_seeds(add: AddSeed<'_>) {
     for (index, answer) in FOUR_LETTER_WORD_ANSWERS.iter().enumerate() {
         let (word, text) = answer.split_once(' ').expect("a word and its answer");
         let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
-        add("admin", &format!("{index:02}-{word}"), [&[index_byte(choice)], text.as_bytes()].concat());
+        add("admin", &format!("{index:02}-{word}"), [&[to_byte(choice)], text.as_bytes()].concat());
     }
     for (index, text) in PATHS.iter().enumerate() {
         add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
@@ -143,15 +145,16 @@ fn add_storage_seeds(add: AddSeed<'_>) {
         let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
-    // Two truncated files, which end with a length of 64 MiB and only three more bytes. Each starts
-    // with a header: magic, version 2 and database id.
+    // Two truncated files. Both end with a length field of almost 2^26, and only three more bytes.
+    let huge_length = &b"\x03\xff\xff\xffabc"[..];
+    // A log: magic, version 2, database id, and then the first record's checksum and length.
     let checksum = &1_u64.to_be_bytes()[..];
-    // A snapshot decoder reads these 16 bytes as 0 sessions, 1 ACL, and that ACL's key. `claim` is
-    // then the ACL's number of entries.
-    let up_to_first_acl = &1_u64.to_be_bytes().repeat(2)[..];
-    let claim = &b"\x03\xff\xff\xffabc"[..];
-    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], checksum, claim].concat());
-    add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], up_to_first_acl, claim].concat());
+    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], checksum, huge_length].concat());
+    // A snapshot: after a similar header come the session count (0_i32), the ACL count (1_i32) and
+    // the first ACL's key (1_i64). `huge_length` is that ACL's number of entries.
+    let counts_and_key = &1_u64.to_be_bytes().repeat(2)[..];
+    let snapshot = [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], counts_and_key, huge_length].concat();
+    add("storage", "snapshot-claims-many", snapshot);
 }
 
 /// Adds seeds for the targets that use their input as a source of random choices.
@@ -159,7 +162,7 @@ fn add_storage_seeds(add: AddSeed<'_>) {
 /// The offsets 100 and 200 only select different pseudo-random sequences.
 fn add_random_seeds(add: AddSeed<'_>) {
     for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
-        add("roundtrip", name, [vec![index_byte(index)], small_random_bytes(index, 160)].concat());
+        add("roundtrip", name, [vec![to_byte(index)], small_random_bytes(index, 160)].concat());
     }
     for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
         add("session", &format!("chance-{len}"), random_bytes(index, len));
@@ -170,11 +173,11 @@ fn add_random_seeds(add: AddSeed<'_>) {
         add(
             "recipe_values",
             &format!("{recipe}"),
-            [vec![index_byte(recipe)], small_random_bytes(recipe + 100, 100)].concat(),
+            [vec![to_byte(recipe)], small_random_bytes(recipe + 100, 100)].concat(),
         );
     }
     for recipe in 0..28 {
-        add("recipes", &format!("{recipe:02}"), [vec![index_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
+        add("recipes", &format!("{recipe:02}"), [vec![to_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
     }
     for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
         add("request", &format!("noise-{len}"), small_random_bytes(index + 200, len));
@@ -358,14 +361,14 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
     for (index, name) in records.iter().enumerate() {
         let mut found: Vec<&Sample> = samples.iter().filter(|sample| sample.record.name == *name).collect();
         found.sort_by_key(|sample| std::cmp::Reverse(sample.bytes.len()));
-        let choice = [index_byte(index)];
+        let choice = [to_byte(index)];
         for (number, sample) in found.iter().take(2).enumerate() {
             seeds.push((format!("{name}-{number}"), [&choice, &sample.bytes[..]].concat()));
         }
         let longest = &found.first().expect("every record was captured").bytes;
-        // The records take turns at three lengths: null, invalid, and far too large.
+        // Each record gets one of three corrupt lengths, in rotation.
         let (kind, length) = [("null", -1), ("negative", -2), ("claim", i32::MAX)][index % 3];
-        // The first field that looks like a short length.
+        // Overwrite the first four bytes that look like a length from 1 to 255.
         let offset = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
         let data = [&choice, &longest[..offset], &i32::to_be_bytes(length), &longest[offset + 4..]].concat();
         seeds.push((format!("{name}-{kind}"), data));
@@ -389,7 +392,7 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const KIB: u32 = 1024;
 
     let limit = |bytes: u32| bytes.to_be_bytes().to_vec();
-    let read = |bytes: &[u8]| [&[index_byte(bytes.len())], bytes].concat();
+    let read = |bytes: &[u8]| [&[to_byte(bytes.len())], bytes].concat();
     let announce = |frame_len: u32| read(&frame_len.to_be_bytes());
     let captured = frames().into_iter().take(12).flat_map(|frame| {
         let len = u32::try_from(frame.body.len()).expect("a short frame").to_be_bytes();
@@ -409,8 +412,8 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
             "giant-then-small",
             [limit(512 * KIB), announce(512 * KIB), vec![FILLER_128_KIB; 4], read(&[0, 0, 0, 1, 7])].concat(),
         ),
-        // The reader does not trust an announced length. This peer earns that trust: it sends
-        // enough of a large frame for the reader to reserve memory for all of it.
+        // The decoder reserves memory for a whole frame only after 64 KiB of it have arrived. This
+        // seed sends 96 KiB, to pass that threshold.
         ("earned", [limit(512 * KIB), announce(512 * KIB), vec![FILLER_32_KIB; 3], read(b"x")].concat()),
     ]
 }
@@ -437,7 +440,7 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
         let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
         let pieces: Vec<u8> = pieces.flat_map(|frame| step(FRAMED, &frame.body)).collect();
         // The seeds alternate between the two versions.
-        let version = index_byte(index);
+        let version = to_byte(index);
         seeds.push((format!("captured-{index}"), [vec![version], pieces].concat()));
     }
     let in_halves =
@@ -450,7 +453,7 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-/// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
+/// Makes seeds in which the server sends plain text, or valid, invalid or corrupted TLS.
 ///
 /// Layout: a mode byte, and then steps. A step is a control byte, or a length byte and that many
 /// bytes for the server to send.
@@ -466,14 +469,14 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const FLIP_BIT: u8 = 0x8A;
     const FLIP_OTHER_BIT: u8 = 0x93;
 
-    let handshake = connect_response_frame();
-    let send_handshake = [&length_prefixed(&handshake)[..], &[DELIVER_ALL]].concat();
+    let connect_response = connect_response_frame();
+    let send_connect_response = [&length_prefixed(&connect_response)[..], &[DELIVER_ALL]].concat();
     // A TLS record with the fatal alert `handshake_failure`.
     let alert = length_prefixed(&[21, 3, 3, 0, 2, 2, 40]);
     // Each `DELIVER_ALL` is one exchange between client and server. The first two in a seed let the
-    // TLS handshake finish, before `send_handshake` sends ZooKeeper's connect response.
+    // TLS handshake finish.
     vec![
-        ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
+        ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_connect_response[..]].concat()),
         (
             "nonsense",
             [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&random_bytes(1, 100)), &[DELIVER_ALL]]
@@ -483,13 +486,13 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
             "spoilt",
             [
                 &[SPEAKS_TLS, FLIP_BIT, DELIVER_ALL, DELIVER_ALL][..],
-                &send_handshake[..],
+                &send_connect_response[..],
                 &[FLIP_OTHER_BIT, DELIVER_ALL],
             ]
             .concat(),
         ),
-        ("slow", [&[SPEAKS_TLS, WAIT, WAIT, WAIT_LONGER, DELIVER_ALL][..], &send_handshake[..]].concat()),
-        ("plain", [&[SENDS_RAW][..], &length_prefixed(&handshake)].concat()),
+        ("slow", [&[SPEAKS_TLS, WAIT, WAIT, WAIT_LONGER, DELIVER_ALL][..], &send_connect_response[..]].concat()),
+        ("plain", [&[SENDS_RAW][..], &length_prefixed(&connect_response)].concat()),
         ("alert", [&[SENDS_RAW][..], &alert, &[DISCONNECT], &alert].concat()),
         // TLS handshake records: an empty `ServerHello`, and a header that announces 65,535 bytes.
         ("handshake", [&[SENDS_RAW][..], &length_prefixed(&[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
@@ -508,15 +511,15 @@ fn connect_response_frame() -> Vec<u8> {
     frame
 }
 
-/// Returns a length byte and `bytes`. The length stays below 255, which has a special meaning for
-/// the target `sasl`.
+/// Returns a length byte and `bytes`. The length stays below 255, because the target `sasl` takes
+/// 255 to mean that another length byte follows.
 fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     let len = u8::try_from(bytes.len()).ok().filter(|len| *len < 255).expect("a short piece");
     [&[len][..], bytes].concat()
 }
 
-fn index_byte(index: usize) -> u8 {
-    u8::try_from(index).expect("fewer than 256")
+fn to_byte(value: usize) -> u8 {
+    u8::try_from(value).expect("fewer than 256")
 }
 
 fn random_bytes(seed: usize, len: usize) -> Vec<u8> {

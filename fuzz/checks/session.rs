@@ -4,7 +4,8 @@
 //! The first input byte selects honest or hostile servers. The rest supplies the random choices of
 //! a [`RandomRun`].
 
-// By path, because the model belongs to the tests of `zk-proto`. Those already have the module.
+// `model` belongs to the tests of `zk-proto`, so the fuzz crate includes it by path. Those tests
+// compile this file too (`cfg(test)`), and then it uses their module.
 #[cfg(not(test))]
 #[path = "../../zk-proto/tests/protocol/session_random/model/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use other parts of it")]

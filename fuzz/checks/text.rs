@@ -18,7 +18,7 @@ use zk_proto::{
 /// Checks one input, whose bytes are the text.
 pub fn check(data: &[u8]) {
     let wire = Text::from_wire(Bytes::copy_from_slice(data));
-    assert_eq!(wire.as_wire(), data, "a text keeps its bytes");
+    assert_eq!(wire.as_wire(), data, "`Text` changed the bytes");
     check_utf_16(data);
     let Ok(text) = str::from_utf8(data) else { return };
     assert_eq!(wire.as_str(), text);
@@ -64,7 +64,7 @@ where
             Some(parsed)
         }
         Err(error) => {
-            // Messages do not grow with the text.
+            // The error message is not empty, and stays short even for a long input.
             assert!((1..2000).contains(&error.to_string().len()), "{text:?}: {error}");
             None
         }

@@ -1,9 +1,9 @@
-//! A server that is faster than all clients: it answers whole batches with prepared bytes, and
-//! stores no nodes.
+//! A stub ZooKeeper server for benchmarking clients. To be faster than any client, it answers whole
+//! batches with prepared bytes, and stores no nodes.
 //!
-//! `bench-server [CERTIFICATE KEY]` prints its address, and with a certificate a second one for
-//! TLS. Each connection has a thread. Reads of some paths return measurements, and writes to others
-//! cause events; see `bench_harness`.
+//! `bench-server [CERTIFICATE KEY]` prints the address that it listens on. Given a certificate, it
+//! also prints a second address, for TLS. Each connection has a thread. Reads of some paths return
+//! measurements, and writes to others cause events; see `bench_harness`.
 
 mod frames;
 mod replies;
@@ -66,7 +66,7 @@ fn accept(
             let _ = serve(stream, &state);
         };
         let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run);
-        thread.expect("the system has a thread for a connection");
+        thread.expect("failed to spawn a thread for the connection");
     }
 }
 

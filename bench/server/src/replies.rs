@@ -119,7 +119,7 @@ impl<'a> Responder<'a> {
         Next::Continue
     }
 
-    /// Answers a `multiRead` of data.
+    /// Answers a `multiRead` that has only `getData` operations.
     fn multi_read(&mut self, xid: i32, mut input: Input<'_>, output: &mut Vec<u8>) {
         let mut results = Vec::new();
         // The header that ends the request has the opcode -1.
@@ -139,18 +139,18 @@ impl<'a> Responder<'a> {
     /// Sets the watch if the request asks for one, and passes the data and `Stat` to `answer`.
     fn get_data(&mut self, input: &mut Input<'_>, answer: impl FnOnce(&[u8], &[u8])) {
         let path = self.take_path_and_set_watch(input);
-        let reported;
+        let measurement;
         let data: &[u8] = match path {
             path if path == LARGE_NODE.as_bytes() => &[b'y'; LARGE_BYTES],
             // The milliseconds from the last forced disconnect until all watches were set again.
             path if path == REWATCHED.as_bytes() => {
                 let time = self.state.rewatch_time();
-                reported = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());
-                reported.as_bytes()
+                measurement = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());
+                measurement.as_bytes()
             }
             path if path == PINGS.as_bytes() => {
-                reported = self.state.pings.load(Relaxed).to_string();
-                reported.as_bytes()
+                measurement = self.state.pings.load(Relaxed).to_string();
+                measurement.as_bytes()
             }
             _ => &SMALL_DATA,
         };

@@ -40,10 +40,10 @@ impl State {
         self.with_rewatch(|rewatch| *rewatch = Rewatch::InProgress { began: Instant::now(), watches });
     }
 
-    /// Records that a connection has this many watches again.
+    /// Records how many watches the client has set again so far. Stops the timing once all are set.
     pub(crate) fn record_watches_set(&self, watches: usize) {
         self.with_rewatch(|rewatch| match rewatch {
-            Rewatch::InProgress { began, watches: lost } if *lost <= watches => {
+            Rewatch::InProgress { began, watches: expected } if watches >= *expected => {
                 *rewatch = Rewatch::Finished(began.elapsed())
             }
             Rewatch::InProgress { .. } | Rewatch::NotStarted | Rewatch::Finished(_) => {}

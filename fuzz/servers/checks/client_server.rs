@@ -3,7 +3,7 @@
 //! Every request must get exactly one reply, every read must return its own node's data, and no
 //! watch may be lost. Each node's data is its path.
 //!
-//! The input supplies all random choices.
+//! The fuzzer's input supplies all random choices. A run ends when the input is used up.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -22,7 +22,8 @@ use crate::model::{Ledger, PendingRequest, Read, Rng};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/b/z", "/e"];
 
-/// Tells `submit_small` that the node may have any size, so the request is not batched.
+/// `Session::submit_small` takes an upper bound on the node's size, and may batch reads of small
+/// nodes into one `multiRead`. This bound turns batching off.
 const ANY_SIZE: usize = usize::MAX;
 
 /// Checks one input.
@@ -49,6 +50,7 @@ fn run(data: &[u8], step: fn(&mut SessionAndServer)) {
 
 struct SessionAndServer {
     rng: Rng,
+    /// The type parameters are the tags of requests and watches.
     session: Session<u32, u32>,
     server: Server,
     link: Option<Link>,
@@ -115,6 +117,7 @@ impl SessionAndServer {
         self.update_connection();
     }
 
+    /// Like `step`, but uses only one node and its child.
     fn step_on_one_path(&mut self) {
         let path = "/a";
         let child = "/a/x";
@@ -189,6 +192,7 @@ impl SessionAndServer {
         self.submit_watched(&AddWatch { path, mode }, None);
     }
 
+    /// Submits a request that sets a watch. `read` is `None` for `addWatch`, which reads nothing.
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
         let tag = self.new_tag();
         let path = request.path().to_owned();
@@ -219,7 +223,7 @@ impl SessionAndServer {
 
     /// Cancels a random pending request, which succeeds only if it has not been sent.
     fn withdraw_random(&mut self) {
-        let requests: Vec<_> = self.ledger.pending.values().filter_map(|open| open.id).collect();
+        let requests: Vec<_> = self.ledger.pending.values().filter_map(|request| request.id).collect();
         if requests.is_empty() {
             return;
         }
@@ -302,8 +306,8 @@ impl SessionAndServer {
         while let Some(event) = self.session.poll_event() {
             if let Event::Reply { tag, result: Ok(reply) } = &event {
                 if let Some((Read::Data, path)) = &self.ledger.pending[tag].read {
-                    let node = reply.clone().decode::<GetData<'_>>().expect("an honest server");
-                    assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "what was read from {path}");
+                    let node = reply.clone().decode::<GetData<'_>>().expect("the server sends valid replies");
+                    assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "a read of {path} returned wrong data");
                 }
             }
             self.ledger.on_event(event);
@@ -338,8 +342,8 @@ impl SessionAndServer {
             link.client_input.unsplit(received);
             self.session.handle_input(link.id, &mut link.client_input, self.now);
         }
-        // Nothing is in transit now, so the session notices if the server has closed the
-        // connection.
+        // If the server has closed the connection, this second call tells the session. The first
+        // could not while bytes were still in transit.
         self.send_server_output();
         self.advance(Duration::from_millis(20));
     }
@@ -349,6 +353,7 @@ impl SessionAndServer {
         self.write_as_other_client_to(path);
     }
 
+    /// Creates, deletes or overwrites `path` in a new session, by sending raw frames to the server.
     fn write_as_other_client_to(&mut self, path: &str) {
         let name = || Some(Text::from(path));
         let data = || Some(path.as_bytes().to_vec().into());
@@ -405,7 +410,7 @@ impl SessionAndServer {
             self.drain_events();
             if self.has_ended() {
                 // `renew` starts a new session in the same `Session`.
-                assert!(self.session.renew(), "an expired session is renewed");
+                assert!(self.session.renew(), "the session ended, and cannot be renewed");
                 self.drain_events();
             }
             // The ledger does not know the requests that the session sends by itself, such as the

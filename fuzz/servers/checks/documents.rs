@@ -69,9 +69,9 @@ fn check_template_roundtrip(spec: &UriSpec) {
     if spec.parts().iter().any(|part| part.variable && !is_name(&part.value)) {
         return;
     }
-    let again: UriSpec = spec.to_string().parse().expect("a template is printed as one");
-    // Replaces each variable with `<name>`. One-byte names get no value, and so stay unknown or
-    // take their built-in value.
+    let again: UriSpec = spec.to_string().parse().expect("a printed template parses");
+    // Replaces each variable with `<name>`. One-byte names are left to `UriSpec`, which turns the
+    // escapes `{[}` and `{]}` into braces, and omits unknown variables.
     let build = |spec: &UriSpec| spec.build(None, |name| if name.len() > 1 { Some(format!("<{name}>")) } else { None });
     assert_eq!(build(&again), build(spec));
 }
@@ -107,7 +107,7 @@ fn check_json_and_codecs(text: &[u8]) {
 
 fn check_serde_roundtrip<T: Serialize + DeserializeOwned + PartialEq + Debug>(text: &[u8]) {
     let Ok(value) = serde_json::from_slice::<T>(text) else { return };
-    let written = serde_json::to_vec(&value).expect("what was read can be written");
+    let written = serde_json::to_vec(&value).expect("a parsed value can be serialized");
     match serde_json::from_slice::<T>(&written) {
         Ok(again) => assert_eq!(again, value, "{}", String::from_utf8_lossy(&written)),
         Err(error) => panic!("{error} in {}", String::from_utf8_lossy(&written)),
@@ -135,6 +135,6 @@ fn check_pem(text: &[u8]) {
         let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
         let is_quoted =
             |run: &[u8]| run.iter().all(is_base64) && str::from_utf8(run).is_ok_and(|run| message.contains(run));
-        assert!(!text.windows(MIN_QUOTE_BYTES).any(is_quoted), "{message:?} repeats its text");
+        assert!(!text.windows(MIN_QUOTE_BYTES).any(is_quoted), "the error quotes its PEM input: {message:?}");
     }
 }

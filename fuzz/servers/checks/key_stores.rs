@@ -7,15 +7,14 @@ use zk_proto::tls::{KeyStore, Tls};
 
 use crate::stores::FILES;
 
-/// The password of the seeds.
+/// The password of the key files in the seed corpus.
 const PASSWORD: &str = "swordfish-and-chips";
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    // Skip three-byte DER integers (tag 0x02). One may request a million key derivation iterations,
-    // which the fuzzer would report as a hang.
-    // Those whose first byte is above 0x2D need no skipping: they exceed the parser's limit of
-    // 3,000,000 iterations, so it refuses them at once.
+    // Skip inputs that may ask for so many key derivation iterations that the fuzzer would report a
+    // hang. The pattern is a DER integer (tag 0x02, length 3) from 0x010000 to 0x2DFFFF. Larger
+    // counts are harmless, because the parser refuses more than 3,000,000 (0x2DC6C0) at once.
     if data.windows(3).any(|bytes| matches!(bytes, [0x02, 3, 0x01..=0x2D])) {
         return;
     }

@@ -17,10 +17,9 @@ use super::recipes::ClientAndServer;
 
 /// Arbitrary fields, from which each recipe builds its value.
 #[derive(Arbitrary, Debug)]
-struct Parts {
+struct Fields {
     text: String,
-    /// A second string, for recipes that need two.
-    other: String,
+    other_text: String,
     data: Vec<u8>,
     number: i64,
     /// Selects the node format, such as Curator's or kazoo's.
@@ -34,43 +33,43 @@ type Error = Box<dyn std::error::Error>;
 pub fn check(data: &[u8]) {
     let Some((&choice, value)) = data.split_first() else { return };
     // An input that is too short for a value is not a failure.
-    let Ok(parts) = Parts::arbitrary_take_rest(Unstructured::new(value)) else { return };
+    let Ok(fields) = Fields::arbitrary_take_rest(Unstructured::new(value)) else { return };
     // A client and its in-memory server. `block_on` drives both.
     let mut pair = ClientAndServer::new();
     let client = pair.client.clone();
     // A value that a recipe refuses is not a failure either.
-    let _ = pair.block_on(choice, write_and_read(&client, choice, &parts));
+    let _ = pair.block_on(choice, write_and_read(&client, choice, &fields));
 }
 
 /// Runs the check that `choice` selects. A check ends early if its write was not confirmed. The
 /// checks themselves use `choice` only in their failure messages.
-async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
+async fn write_and_read(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
     match choice % 8 {
-        0 => check_shared_value(client, choice, parts).await,
-        1 => check_queue(client, choice, parts).await,
-        2 => check_priority_queue(client, choice, parts).await,
-        3 => check_id_queue(client, choice, parts).await,
-        4 => check_atomic_number(client, choice, parts).await,
-        5 => check_group(client, choice, parts).await,
-        6 => check_discovery(client, choice, parts).await,
-        _ => check_releases_and_map(client, choice, parts).await,
+        0 => check_shared_value(client, choice, fields).await,
+        1 => check_queue(client, choice, fields).await,
+        2 => check_priority_queue(client, choice, fields).await,
+        3 => check_id_queue(client, choice, fields).await,
+        4 => check_atomic_number(client, choice, fields).await,
+        5 => check_group(client, choice, fields).await,
+        6 => check_discovery(client, choice, fields).await,
+        _ => check_releases_and_map(client, choice, fields).await,
     }
 }
 
-async fn check_shared_value(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, .. } = parts;
+async fn check_shared_value(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { text, .. } = fields;
     let value = SharedValue::new(client, "/r", Utf8)?;
     let Outcome::Applied(_) = value.set(text).await? else { return Ok(()) };
     let mut seen = value.ready().await?;
     while seen.value().is_none() {
         seen = value.changed(&seen).await?;
     }
-    assert!(seen.value() == Some(text), "{choice}: {seen:?} of {parts:?}");
+    assert!(seen.value() == Some(text), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }
 
-async fn check_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { data, layout, .. } = parts;
+async fn check_queue(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { data, layout, .. } = fields;
     let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
     let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
     let Put::Done = queue.put(data).await? else { return Ok(()) };
@@ -79,13 +78,13 @@ async fn check_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), E
     // has, it must come back as a single part.
     assert!(
         taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1),
-        "{choice}: {taken:?} of {parts:?}"
+        "recipe {choice}: read back {taken:?} for {fields:?}"
     );
     Ok(())
 }
 
-async fn check_priority_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { data, number, layout, .. } = parts;
+async fn check_priority_queue(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { data, number, layout, .. } = fields;
     let (layout, range) = match layout % 3 {
         0 => (PriorityLayout::Native, i32::MIN..=i32::MAX),
         1 => (PriorityLayout::Curator, i32::MIN..=i32::MAX),
@@ -97,72 +96,75 @@ async fn check_priority_queue(client: &Client, choice: u8, parts: &Parts) -> Res
     for priority in [first, second] {
         let Put::Done = queue.put(priority, data).await? else { return Ok(()) };
     }
-    // The lower priority is taken first. A layout clamps priorities to the range that it can store.
+    // The smaller number is taken first. A layout clamps priorities to the range that it can store.
     let expected = first.min(second).clamp(*range.start(), *range.end());
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
     let is_expected = |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
-    assert!(taken.as_ref().is_some_and(is_expected), "{choice}: {taken:?} of {parts:?}");
+    assert!(taken.as_ref().is_some_and(is_expected), "recipe {choice}: read back {taken:?} for {fields:?}");
     Ok(())
 }
 
-async fn check_id_queue(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, data, .. } = parts;
+async fn check_id_queue(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { text, data, .. } = fields;
     let queue = IdQueue::new(client, "/r")?;
     let Put::Done = queue.put(text, data).await? else { return Ok(()) };
     let removed = queue.remove(text).await?;
-    assert!(removed == 1, "{choice}: {removed:?} of {parts:?}");
+    assert!(removed == 1, "recipe {choice}: removed {removed} items instead of 1, for {fields:?}");
     Ok(())
 }
 
-async fn check_atomic_number(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { number, layout, .. } = parts;
+async fn check_atomic_number(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { number, layout, .. } = fields;
     let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
     let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
     let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
     let read = counter.get().await?;
-    assert!(read == *number, "{choice}: {read:?} of {parts:?}");
+    assert!(read == *number, "recipe {choice}: read back {read:?} for {fields:?}");
     Ok(())
 }
 
-async fn check_group(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, data, .. } = parts;
+async fn check_group(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { text, data, .. } = fields;
     let group = Group::new(client, "/r")?.layout(GroupLayout::Curator);
     let membership = group.join(text, data)?;
     membership.joined().await?;
     let view = group.members()?.synced().await?;
-    assert!(view.by_id(text).any(|member| member.payload == *data), "{choice}: {view:?} of {parts:?}");
+    assert!(
+        view.by_id(text).any(|member| member.payload == *data),
+        "recipe {choice}: read back {view:?} for {fields:?}"
+    );
     Ok(())
 }
 
-async fn check_discovery(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, other, number, port, .. } = parts;
-    let mut instance = ServiceInstance::new("svc", text).address(other).registered_at_ms(*number);
+async fn check_discovery(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { text, other_text, number, port, .. } = fields;
+    let mut instance = ServiceInstance::new("svc", text).address(other_text).registered_at_ms(*number);
     instance.port = *port;
-    instance.uri_spec = other.parse().ok();
+    instance.uri_spec = other_text.parse().ok();
     let discovery = Discovery::new(client, "/r")?;
     let registration = discovery.register(&instance)?;
     registration.registered().await?;
     let view = discovery.directory("svc")?.synced().await?;
-    assert!(view.iter().any(|found| found.instance == instance), "{choice}: {view:?} of {parts:?}");
+    assert!(view.iter().any(|found| found.instance == instance), "recipe {choice}: read back {view:?} for {fields:?}");
     Ok(())
 }
 
-async fn check_releases_and_map(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, other, data, .. } = parts;
-    let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other.clone(), Bytes::new())]);
+async fn check_releases_and_map(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
+    let Fields { text, other_text, data, .. } = fields;
+    let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other_text.clone(), Bytes::new())]);
     let releases = ConfigReleases::new(client, "/r", RawSettings)?;
     let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
     let seen = releases.follow()?.ready().await?;
-    assert!(seen.value() == Some(&settings), "{choice}: {seen:?} of {parts:?}");
+    assert!(seen.value() == Some(&settings), "recipe {choice}: read back {seen:?} for {fields:?}");
 
     let map = SharedMap::new(client, "/map", Utf8)?;
-    let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
+    let Outcome::Applied(_) = map.set(text, other_text).await? else { return Ok(()) };
     let mut seen = map.ready().await?;
     // `SharedMap` ignores nodes without data, so an empty value reads back as missing.
-    let expected = Some(other).filter(|value| !value.is_empty());
+    let expected = Some(other_text).filter(|value| !value.is_empty());
     while seen.get(text).is_none() && expected.is_some() {
         seen = map.changed(&seen).await?;
     }
-    assert!(seen.get(text) == expected, "{choice}: {seen:?} of {parts:?}");
+    assert!(seen.get(text) == expected, "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Whatever nodes other programs have created under a recipe's path, its calls must return or be
-//! cancellable by a timeout, and the client must still work afterwards.
+//! Runs a recipe on a path where another program has created arbitrary nodes. The recipe's calls
+//! must return or be cancellable by a timeout, and the client must still work afterwards.
 //!
 //! A client and its driver run against the in-memory server, in virtual time. The first input byte
 //! selects the recipe. The rest supplies the nodes.
@@ -114,7 +114,7 @@ pub fn check(data: &[u8]) {
     let client = pair.client.clone();
     pair.block_on(choice, call_with_timeout(&client, choice));
     let served = pair.block_on(choice, async { client.get_data("/").await });
-    assert!(served.is_ok(), "after recipe {choice}: {served:?}");
+    assert!(served.is_ok(), "a plain read failed after recipe {choice}: {served:?}");
 }
 
 async fn call_with_timeout(client: &Client, choice: u8) {
@@ -260,8 +260,9 @@ async fn call_other_recipe(client: &Client, choice: u8) -> CallResult {
     Ok(())
 }
 
-// These select a variant of the recipe, such as Curator's or kazoo's node layout. `RECIPE_COUNT` is
-// divisible by 2 and 4, so `choice % 2` would always give a recipe the same one: use the high bits.
+// These reuse the byte `choice` to select a variant of the recipe, such as Curator's or kazoo's
+// node layout. Recipe 0, for example, is selected by 0, 28, 56 and so on. Those bytes all have the
+// same remainder modulo 2 and 4, so `one_of_two` and `one_of_four` use the high bits instead.
 
 fn one_of_two<T: Copy>(choice: u8, options: [T; 2]) -> T {
     options[usize::from(choice / 128)]
@@ -291,12 +292,15 @@ pub(super) struct ClientAndServer {
 
 impl ClientAndServer {
     pub(super) fn new() -> Self {
-        let (client, driver) = Builder::new("a").expect("a connect string").build([7; 32]);
-        let server = Server::new(Options::default(), 7);
+        let client_seed = [7; 32];
+        let server_seed = 7;
+        let (client, driver) = Builder::new("a").expect("a connect string").build(client_seed);
+        let server = Server::new(Options::default(), server_seed);
         Self { client, driver, server, link: None, now: Instant::from_nanos(1) }
     }
 
-    /// Creates nodes in another session, which stays open so that its ephemeral nodes remain.
+    /// Creates nodes in another session, which is never closed, because that would delete its
+    /// ephemeral nodes.
     fn create_foreign_nodes(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let mut input = BytesMut::new();
         put_frame(

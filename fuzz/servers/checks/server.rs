@@ -24,7 +24,7 @@ use zk_testing::server::{ConnectionId, Options, Server, Version};
 const MAX_OUTPUT_BYTES: usize = 2 << 20;
 
 /// With this bit in the control byte, a new connection sends no connect request.
-const SKIP_HANDSHAKE: u8 = 4;
+const SKIP_HANDSHAKE: u8 = 0b100;
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
@@ -99,7 +99,11 @@ impl Connections {
         self.server.handle_timeout(self.now);
         self.drain_server(None);
         let due = self.server.poll_timeout();
-        assert!(due.is_none_or(|due| due > self.now), "due at {due:?} although it is {:?}", self.now);
+        assert!(
+            due.is_none_or(|due| due > self.now),
+            "the deadline {due:?} is still due after handle_timeout({:?})",
+            self.now
+        );
     }
 
     /// Passes `input` to the server, and returns its output for that connection.
@@ -109,7 +113,8 @@ impl Connections {
             let before = input.len();
             self.server.handle_input(id, input, self.now);
             answer.unsplit(self.drain_server(Some(id)));
-            if input.len() == before || input.is_empty() {
+            let is_stalled = input.len() == before;
+            if is_stalled || input.is_empty() {
                 return answer;
             }
         }
@@ -173,7 +178,7 @@ fn length_prefixed(body: &[u8]) -> Bytes {
 }
 
 fn next_frame(answer: &mut BytesMut) -> Bytes {
-    let frame = split_frame(answer, usize::MAX).expect("a server sends good lengths");
+    let frame = split_frame(answer, usize::MAX).expect("the server sends a valid frame length");
     frame.expect("a well-behaved client gets an answer")
 }
 

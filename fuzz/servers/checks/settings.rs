@@ -31,7 +31,8 @@ fn assert_printable_error(result: Result<impl Debug, SettingsError>) {
     assert!(!error.reason().is_empty() && !error.to_string().contains(char::is_control), "{:?}", error.to_string());
 }
 
-/// Reads lines of the form `NAME=value`.
+/// Treats the lines of `text` as environment variables, `NAME=value`. Also parses the whole text as
+/// a SASL setting, and as credentials.
 fn check_variables(text: &str) {
     let value_of = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     assert_printable_error(Settings::from_variables(|name| value_of(name).map(Into::into)));
@@ -45,8 +46,9 @@ fn parse_json<T: DeserializeOwned>(text: &[u8]) {
 }
 
 fn check_password_roundtrip(text: &str) {
-    // The outer letters prevent trimming. In a JAAS file, `$` may begin a variable, and the parser
-    // takes U+FFFD as a sign of invalid UTF-8, so both are removed.
+    // The `a` and `z` keep a parser from trimming whitespace at the password's ends. In a JAAS
+    // file, `$` may begin a variable, and the parser takes U+FFFD as a sign of invalid UTF-8, so
+    // both are removed.
     let password = format!("a{}z", text.replace(['$', char::REPLACEMENT_CHARACTER], ""));
 
     // Properties: each UTF-16 unit becomes a `\uXXXX` escape on a continuation line of its own.

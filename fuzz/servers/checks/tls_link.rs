@@ -84,7 +84,7 @@ struct Link {
 impl TlsPair {
     fn new(has_certificate: bool) -> Self {
         let (authority, _) = &*CERTIFICATES;
-        let tls = Tls::builder().roots(authority.pem()).build().expect("the options fit");
+        let tls = Tls::builder().roots(authority.pem()).build().expect("the root certificate is valid");
         let config = Config::from("tls://localhost".parse::<ConnectString>().expect("a server"));
         let seed = [7; 32];
         Self {
@@ -107,7 +107,7 @@ impl TlsPair {
                 self.input = BytesMut::new();
                 self.link = Some(Link { id, server_tls: self.has_certificate.then(server_connection) });
                 self.client.handle_connected(id, self.now);
-                self.deliver_to_server();
+                self.run_server();
             }
             Wants::Link { .. } => {}
             Wants::Offline | Wants::Nothing(_) => self.link = None,
@@ -122,8 +122,8 @@ impl TlsPair {
             Some(tls) => _ = tls.writer().write_all(bytes),
             None => self.to_client.extend_from_slice(bytes),
         }
-        // This also moves the server's new TLS records into `to_client`.
-        self.deliver_to_server();
+        // Moves the new TLS records into `to_client`.
+        self.run_server();
     }
 
     /// Flips one bit in transit to the client. Its position is an arbitrary function of `op`.
@@ -140,17 +140,17 @@ impl TlsPair {
         let piece = self.to_client.split_to(max_bytes.min(self.to_client.len()));
         self.input.unsplit(piece);
         self.client.handle_input(link.id, &mut self.input, self.now);
-        self.deliver_to_server();
+        self.run_server();
     }
 
-    /// Delivers the client's output to the server, and queues the server's response.
-    fn deliver_to_server(&mut self) {
+    /// Delivers the client's output to the server, and puts the server's TLS records in transit.
+    fn run_server(&mut self) {
         let Some(Link { id, server_tls }) = &mut self.link else { return };
         let mut sent = 0;
         while let Some(mut transmit) = self.client.poll_transmit(*id, self.now) {
             let bytes = transmit.copy_to_bytes(transmit.remaining());
             sent += bytes.len();
-            assert!(sent <= MAX_OUTPUT_BYTES, "{sent} bytes at a time");
+            assert!(sent <= MAX_OUTPUT_BYTES, "the client sent too much at once: {sent} bytes");
             if let Some(tls) = server_tls {
                 receive_and_discard(tls, &bytes);
             }
@@ -174,7 +174,11 @@ impl TlsPair {
         self.now = self.now + time;
         self.client.handle_timeout(self.now);
         let due = self.client.poll_timeout();
-        assert!(due.is_none_or(|due| due > self.now), "due at {due:?} although it is {:?}", self.now);
+        assert!(
+            due.is_none_or(|due| due > self.now),
+            "the deadline {due:?} is still due after handle_timeout({:?})",
+            self.now
+        );
     }
 
     fn check_events(&mut self) {
@@ -205,8 +209,8 @@ fn server_connection() -> ServerConnection {
         let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).expect("a key");
         #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
         let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().expect("the provider supports them");
-        Arc::new(builder.with_no_client_auth().with_single_cert(chain, key).expect("the key is the certificate's"))
+        let builder = builder.with_safe_default_protocol_versions().expect("ring supports the default TLS versions");
+        Arc::new(builder.with_no_client_auth().with_single_cert(chain, key).expect("the key matches the certificate"))
     });
-    ServerConnection::new(CONFIG.clone()).expect("the configuration is good")
+    ServerConnection::new(CONFIG.clone()).expect("the configuration is valid")
 }

@@ -9,8 +9,8 @@ use crate::failure::{About, Failure};
 
 /// Data of a node on the command line.
 ///
-/// An argument that begins with a dash is an option. Otherwise a mistyped option would be written
-/// as data.
+/// An argument that begins with a dash is parsed as an option, unless it is "-" or a negative
+/// number. This keeps a mistyped option from being written as data.
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(crate) struct Data {
@@ -38,8 +38,8 @@ impl Data {
         }
     }
 
-    /// Returns a name for messages if the data comes from standard input or a pipe, as with
-    /// `-f <(COMMAND)`. Empty data may then mean that the writing program has failed.
+    /// Returns the name of the data's source if that is standard input or a pipe, as with
+    /// `-f <(COMMAND)`. Empty data from a pipe may mean that the writing program has failed.
     pub(crate) fn pipe(&self) -> Option<String> {
         if self.is_standard_input() {
             return Some("standard input".into());

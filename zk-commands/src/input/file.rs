@@ -13,7 +13,7 @@ use zk_proto::system;
 
 use crate::platform;
 
-/// How long a named pipe may be without a writer. Until it has one, opening it blocks.
+/// How long to wait for a named pipe to open. Opening blocks until the pipe has a writer.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens a file, which may also be a pipe or a device.
@@ -26,7 +26,8 @@ fn open_within(path: &Path, timeout: Duration) -> io::Result<File> {
         return File::open(path);
     }
     let path = path.to_owned();
-    // Opens it in another thread. The outer result is that of the wait, the inner that of `open`.
+    // `wait_for_pipe` calls `File::open` in another thread. The final `?` returns a failure of the
+    // wait, and leaves the result of `File::open`.
     system::wait_for_pipe(timeout, || File::open(path)).map_err(|error| match error.kind() {
         ErrorKind::TimedOut => {
             io::Error::other(format!("no program has opened this pipe for writing within {timeout:?}"))

@@ -30,7 +30,7 @@ pub(crate) struct Gzip {
 }
 
 impl Gzip {
-    /// Returns the limit of the data that the user gives.
+    /// Returns the size limit for the user's input, before any compression.
     pub(crate) fn limit(self, options: &Options) -> Limit {
         if self.gzip { UNPACKED_LIMIT } else { node_limit(options) }
     }

@@ -42,8 +42,8 @@ pub(crate) fn node_limit(options: &Options) -> Limit {
 
 static STDIN_HOLDS_SCRIPT: AtomicBool = AtomicBool::new(false);
 
-/// Reserves standard input for the script of `zk shell`. Programs that the script runs find it
-/// empty.
+/// Reserves standard input for the script of `zk shell`. Programs that the script runs get an empty
+/// standard input.
 pub(crate) fn take_script() -> io::Result<impl Read> {
     STDIN_HOLDS_SCRIPT.store(true, Ordering::Relaxed);
     platform::take_standard_input()
@@ -76,11 +76,12 @@ impl Source {
         }
     }
 
-    /// Like [`open`](Self::open), if the caller has opened the source.
+    /// Like [`open`](Self::open), but reads `raw`, which the caller has opened. `self` only names
+    /// the source in errors.
     pub(crate) fn decode(&self, raw: impl Read + 'static) -> Result<Utf8Reader<Box<dyn Read>>, Failure> {
         let mut raw = BufReader::new(raw);
         let mut start = Vec::new();
-        raw.by_ref().take(2).read_to_end(&mut start).about(self)?;
+        raw.by_ref().take(gzip::GZIP_MAGIC.len() as u64).read_to_end(&mut start).about(self)?;
         let is_gzip = start == gzip::GZIP_MAGIC;
         let whole = Cursor::new(start).chain(raw);
         let text: Box<dyn Read> =
@@ -88,13 +89,12 @@ impl Source {
         Utf8Reader::new(text).about(self)
     }
 
-    /// Reads the whole text, and returns its lines without their line ends, with their numbers.
+    /// Reads the whole text, and returns `(line number, line)` pairs without line terminators.
     pub(crate) fn lines(&self) -> Result<impl Iterator<Item = Result<(usize, String), Failure>>, Failure> {
         Ok(self.arriving_lines(Cursor::new(TEXT.read(self.open()?).about(self)?)))
     }
 
-    /// Like [`lines`](Self::lines), but returns each line of the opened source as soon as it
-    /// arrives.
+    /// Like [`lines`](Self::lines), but returns each line of `text` as soon as it arrives.
     pub(crate) fn arriving_lines(&self, text: impl Read) -> impl Iterator<Item = Result<(usize, String), Failure>> {
         let lines = (1..).zip(split_lines(BufReader::new(text)));
         lines.map(|(number, bytes)| match decode_line(bytes) {

@@ -4,7 +4,8 @@ use std::io::{self, Read};
 
 use zk_proto::Utf16;
 
-/// Converts UTF-8 or UTF-16 to UTF-8 without a byte-order mark. Leaves other bytes unchanged.
+/// Converts UTF-8 or UTF-16 to UTF-8 without a byte-order mark. Input that is not detected as
+/// UTF-16 passes through without validation.
 pub(crate) struct Utf8Reader<R> {
     raw: R,
     utf_16: Option<Utf16>,

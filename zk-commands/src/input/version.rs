@@ -2,10 +2,11 @@
 
 use zk_proto::{client::Error, request::InvalidRequest};
 
-/// The version with which servers apply a request to any version of the node.
+/// The protocol's wildcard, which would make a conditional write unconditional.
 const ANY_VERSION: i32 = -1;
 
-/// Rejects `--version -1`. The client would reject it in the write, but a dry run sends no write.
+/// Rejects `--version -1`. The client library rejects it too, but only in a write, which a dry run
+/// never makes.
 pub(crate) fn validate(version: Option<i32>) -> Result<(), Error> {
     if version == Some(ANY_VERSION) { Err(Error::Invalid(Box::new(InvalidRequest::Version))) } else { Ok(()) }
 }

@@ -1,8 +1,8 @@
-//! Splits lines into words like a shell, for `multi` and `shell`.
+//! Splits lines into words like a shell, for `zk multi` and `zk shell`.
 //!
-//! These are not the rules of POSIX, which `shlex` and `shell-words` implement. Words are data
-//! here: `{"a":1}`, `C:\dir` and `#ff0000` keep their characters or are refused, and `"\xff"` is a
-//! byte.
+//! The crates `shlex` and `shell-words` follow POSIX rules, which would silently change node data
+//! such as `{"a":1}`, `C:\dir` or `#ff0000`. This parser either keeps such data unchanged, or
+//! returns an error. It also accepts escapes for arbitrary bytes, such as `"\xff"`.
 
 use std::{
     borrow::Cow,
@@ -96,7 +96,7 @@ fn expects_data(words: &[OsString]) -> bool {
     if words.last().is_some_and(|last| last == "--data") {
         return true;
     }
-    // Data is the second positional argument.
+    // Data is the second positional argument, so it comes next if there is exactly one so far.
     find_data_command(words).is_some_and(|index| count_positional_arguments(&words[index..]) == 1)
 }
 
@@ -105,15 +105,17 @@ fn expects_data(words: &[OsString]) -> bool {
 fn find_data_command(words: &[OsString]) -> Option<usize> {
     let index = words.iter().position(|word| word == "create" || word == "set" || word == "addauth")?;
     let before = &words[..index];
-    let follows_other_command = before.iter().find(|word| *word != "zk").is_some_and(|first| !is_option(first));
-    // `zk -s host acl set` begins with an option, so the test above misses it.
+    let first_word = before.iter().find(|word| *word != "zk");
+    let follows_other_command = first_word.is_some_and(|word| !is_option(word));
+    // `zk -s host acl set` begins with an option, so `follows_other_command` misses it.
     let is_acl_subcommand = before.last().is_some_and(|word| word == "acl");
     if follows_other_command || is_acl_subcommand { None } else { Some(index) }
 }
 
 /// Counts the positional arguments in `words`, which begin with the command's name.
 fn count_positional_arguments(words: &[OsString]) -> usize {
-    // `-s` is not listed: after `create`, it is a flag without a value.
+    // `-s`, short for `--servers`, is not listed, because after `create` it is a flag without a
+    // value.
     const OPTIONS_WITH_VALUE: [&str; 9] =
         ["-v", "--version", "-t", "--ttl", "--acl", "--servers", "--auth", "--auth-file", "--timeout"];
     let mut count = 0;

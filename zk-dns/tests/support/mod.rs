@@ -1,4 +1,4 @@
-//! A DNS server for tests: it knows the SRV records of one name, and listens on a port of loopback
+//! A DNS server for tests: it knows the SRV records of one name, and listens on a loopback port
 //! that the system picks. The tests of the adapters use it too.
 
 use std::{
@@ -113,9 +113,12 @@ fn answer(query: &[u8], known_name: &[u8], records: &[(String, u16)]) -> Vec<u8>
     answer.extend(question);
     for (host, port) in records {
         let target = wire_name(host);
-        // A pointer to the question's name, type SRV, class IN, a TTL of 60 s, and the data length:
-        // six bytes for priority, weight and port, plus the target.
-        answer.extend([0xc0, 0x0c, 0, 33, 0, 1, 0, 0, 0, 60, 0, u8::try_from(target.len() + 6).unwrap()]);
+        answer.extend([0xc0, 0x0c]); // a pointer to the question's name
+        answer.extend([0, 33, 0, 1]); // type SRV, class IN
+        answer.extend([0, 0, 0, 60]); // TTL in seconds
+
+        // The data length: six bytes for priority, weight and port, plus the target.
+        answer.extend([0, u8::try_from(target.len() + 6).unwrap()]);
         // Priority and weight.
         answer.extend([0, 10, 0, 5]);
         answer.extend(port.to_be_bytes());

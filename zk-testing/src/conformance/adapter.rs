@@ -8,14 +8,14 @@ use super::faults::faulty_io::IoFault;
 
 /// How an adapter's clients are driven, and how futures run beside them.
 pub trait Adapter: Send + Sync + 'static {
-    /// Returns the runtime that the adapter's own builder starts drivers on. It is used inside of
-    /// [`block_on`](Self::block_on) and [`spawn`](Self::spawn) only.
+    /// Returns the runtime that the adapter's own builder starts drivers on. The suite uses it
+    /// inside [`block_on`](Self::block_on) and [`spawn`](Self::spawn) only.
     fn runtime(&self) -> &dyn Runtime;
 
     /// Runs a scenario to its end.
     ///
-    /// It has the thread to itself and may block it, because it starts and stops servers. Clients
-    /// and spawned futures must keep running meanwhile.
+    /// The scenario has the thread to itself, and may block while it starts or stops a server.
+    /// Clients and spawned futures must keep running meanwhile.
     fn block_on(&self, scenario: Pin<Box<dyn Future<Output = ()> + '_>>);
 
     /// Runs a future concurrently with the scenario.
@@ -28,9 +28,11 @@ pub trait Adapter: Send + Sync + 'static {
     }
 }
 
-/// An adapter that drives its clients through an `Io`.
+/// An adapter that drives its clients through an `Io`, the trait for sockets, name lookups and
+/// timers.
 pub trait AdapterWithIo: Adapter {
-    /// Runs a driver in a task of its own, with `fault` injected into the adapter's `Io`.
+    /// Runs a driver in a task of its own, on a *bent* `Io`: the adapter's own, with `fault`
+    /// injected.
     ///
     /// Implement it as `spawn(drive(driver, FaultyIo::new(io, fault)))`, with a
     /// [`FaultyIo`](super::FaultyIo). The suite cannot make this call itself: the compiler needs

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Waits for a future for at most `limit`, and then drops it.
+/// Waits for a future for at most `limit`, and then drops it. Returns `None` on a timeout.
 pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut timer = Timer::new(limit);
@@ -82,7 +82,7 @@ fn start_timer(deadline: Instant, waker: TimerWaker) {
         thread::spawn(move || run_timers(&receiver));
         sender
     });
-    timers.send((deadline, waker)).expect("the thread ends with the process");
+    timers.send((deadline, waker)).expect("the timer thread never exits");
 }
 
 /// Wakes the tasks that are due, until all senders are dropped.

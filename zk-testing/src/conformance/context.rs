@@ -92,7 +92,7 @@ impl TestContext {
         client.create(&chroot, b"").await.unwrap();
         with_timeout(client.close()).await;
         drop(client);
-        // Otherwise a scenario that counts tasks might count the one of this client.
+        // Waits for this client's driver task to exit, so that the scenario does not count it.
         wait_until(|| self.tasks() == 0).await;
         self.chroot = chroot;
         if self.pieces != Pieces::AsTheyCome {
@@ -161,8 +161,9 @@ impl TestContext {
             ServerKind::Memory(Version::V3_5) => with_timeout(client.get_ephemerals("/")).await.map(|_| ()),
             ServerKind::Memory(_) | ServerKind::Real => return,
         };
-        // Both probes must fail. The client falls back from `create2` to `create`, but `/` exists.
-        assert!(probe.is_err(), "the operation is unsupported, or the node exists");
+        // On 3.5, the probe fails as unsupported. On 3.4, the client retries with the old `create`
+        // operation, which fails because `/` exists.
+        assert!(probe.is_err(), "the probe should have failed");
         // Waits until the client has reconnected.
         with_timeout(client.exists("/").resend()).await.unwrap();
     }
@@ -172,13 +173,13 @@ impl TestContext {
         self.connect(&self.servers()).await
     }
 
-    /// Returns a client for which every name resolves to these addresses.
+    /// Starts a client with the connect string `name`. All its name lookups return `addresses`.
     ///
     /// # Panics
     ///
     /// When the setting has no [`AdapterWithIo`].
     pub fn resolving_to(&self, name: &str, addresses: impl Into<Arc<[SocketAddr]>>) -> Client {
-        let start = self.start_driver_with_fault.as_ref().expect("this scenario is for adapters with an Io");
+        let start = self.start_driver_with_fault.as_ref().expect("this scenario needs an AdapterWithIo");
         let (client, driver) = self.builder(name).build(self.adapter.runtime().seed());
         start(driver, IoFault::Addresses(addresses.into()));
         client
@@ -229,7 +230,7 @@ impl TestContext {
     pub fn test_server(&self) -> TestServer {
         match self.server() {
             OwnServer::Memory(server) => server,
-            OwnServer::Real(_) => panic!("this scenario is for servers in memory"),
+            OwnServer::Real(_) => panic!("this scenario needs an in-memory server"),
         }
     }
 
@@ -265,7 +266,7 @@ impl TestContext {
 /// If the setting needs an [`AdapterWithIo`]. Use [`run_through_io`] then.
 pub(super) fn run<A: Adapter>(adapter: A, setting: Setting, scenario: fn(TestContext) -> ScenarioFuture) {
     let needs_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
-    assert!(!needs_io, "this needs an adapter with an Io");
+    assert!(!needs_io, "this setting needs an AdapterWithIo");
     let context = TestContext::new(Arc::new(adapter), setting);
     context.run_scenario(scenario);
 }
@@ -287,8 +288,9 @@ pub(super) fn run_through_io<A: AdapterWithIo>(
     context.run_scenario(scenario);
 }
 
-/// Runs a function that has servers of its own and uses none of the context's.
+/// Runs a scenario that connects only to servers of its own, so it gets no chroot.
 pub(super) fn run_without_shared_server(adapter: impl Adapter, scenario: impl AsyncFnOnce(TestContext)) {
+    // The setting is a placeholder: its shared server would start only on first use.
     let context = TestContext::new(Arc::new(adapter), Setting::Memory);
     let adapter = context.adapter.clone();
     adapter.block_on(Box::pin(await_or_panic(SCENARIO_TIMEOUT, scenario(context), Location::caller())));

@@ -90,8 +90,8 @@ macro_rules! conformance_settings {
 /// [run adapter, Memory] group_name [Recipe] { one_scenario [] another [Ensemble Tls] }
 /// ```
 ///
-/// The list after a name holds its *needs*. A group's list also has its layer, here `Recipe`, which
-/// these macros treat as one more need.
+/// The list after a name holds its *needs*: the features that it requires of a setting. A group's
+/// list also has its layer, here `Recipe`, which these macros treat as one more need.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_group {
@@ -118,7 +118,7 @@ macro_rules! conformance_group {
 /// and the second its own needs. The macro joins them, checks the first need, and calls itself with
 /// the rest.
 ///
-/// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
+/// `Suite` selects its scenarios at run time instead. A test checks that both selections agree.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_if_for {
@@ -133,12 +133,13 @@ macro_rules! conformance_if_for {
     // In other settings, the scenario runs if no need has excluded it.
     ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 
-    // The needs that exclude a scenario, by setting. Most are features that the setting lacks, but
-    // three only avoid repeating a scenario:
+    // Each rule below drops the scenarios with one need from one setting, usually because the
+    // setting lacks that feature. Three needs only avoid redundant runs. A scenario marked
     //
     // * `InMemoryServer` runs only in `Memory`, although other settings are in memory too.
     // * `DefaultServerAndTransport` runs only in `Memory` and `Real`.
-    // * `Recipe` is not repeated on 3.8, nor on a split stream, since recipes do no IO themselves.
+    // * `Recipe` is not repeated on 3.8, nor with the bytes split into pieces, since recipes do no
+    //   IO themselves.
     (Memory [Ensemble $($rest:ident)*] $body:tt) => {};
     (Memory [Throttling $($rest:ident)*] $body:tt) => {};
     (Memory [Resolver $($rest:ident)*] $body:tt) => {};
@@ -167,7 +168,7 @@ macro_rules! conformance_if_for {
     (Memory35 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory35 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory35 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (Memory35 [NewerReadOps $($rest:ident)*] $body:tt) => {};
 
     (Memory34 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
     (Memory34 [Ensemble $($rest:ident)*] $body:tt) => {};
@@ -175,7 +176,7 @@ macro_rules! conformance_if_for {
     (Memory34 [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (Memory34 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (Memory34 [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (Memory34 [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (Memory34 [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (Memory34 [StatInCreateReply $($rest:ident)*] $body:tt) => {};
@@ -188,7 +189,7 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [InMemoryServer $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [Resolver $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [ReadOpsSince36 $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [WatchRemoval $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [StatInCreateReply $($rest:ident)*] $body:tt) => {};
@@ -197,9 +198,9 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [UnmodifiedAcls $($rest:ident)*] $body:tt) => {};
 
-    // Settings that run the same scenarios as another one. In the last two, the split stream is too
-    // slow for scenarios with large amounts of data, which need a `FastConnection`.
+    // The remaining settings reuse the rules of another setting, but keep their own server.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
+    // Like `MemoryBySingleBytes`, these two are too slow to count as a `FastConnection`.
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
 

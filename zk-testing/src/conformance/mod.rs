@@ -61,8 +61,8 @@ mod suite;
 mod table;
 mod waiting;
 
-/// Faults that scenarios inject into the adapter's IO or into a connection, mostly with the proxy
-/// in `line`.
+/// Faults that scenarios inject into the adapter's IO or into a connection. Most use a [`Line`], a
+/// proxy that can disconnect a client.
 mod faults {
     pub(super) mod endpoints;
     pub(super) mod faulty_io;
@@ -97,7 +97,7 @@ pub use suite::Suite;
 pub use suite::{run, run_through_io, selected};
 
 #[doc(hidden)]
-#[expect(deprecated, reason = "programs may still use them")]
+#[expect(deprecated, reason = "former names, kept for compatibility")]
 pub use crate::renamed::{Bend, Bent, Ground};
 
 use need::Need;

@@ -8,9 +8,9 @@ use crate::{ensemble, server::Version};
 pub(super) enum Need {
     /// `addWatch`. ClickHouse Keeper has it behind a flag.
     PersistentWatches,
-    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`. The last came only with
-    /// 3.7, so despite the name, the whole group requires 3.7.
-    ReadOpsSince36,
+    /// `multiRead`, `getEphemerals`, `getAllChildrenNumber` or `whoAmI`. Requires 3.7, the first
+    /// release that has all four.
+    NewerReadOps,
     ContainersAndTtls,
     WatchRemoval,
     /// A `Stat` in the reply to a create. Without it the time of creation is unknown.
@@ -48,21 +48,22 @@ pub(super) enum Need {
     /// A connection that is fast enough for large amounts of data. Splitting the stream into many
     /// small writes slows it down.
     FastConnection,
-    /// Many seconds of processor time. `Suite::runs_by_default` leaves the scenario out, so it runs
-    /// only with a filter or `--include-ignored`.
+    /// Marks a scenario that takes many seconds of processor time. It runs only with a filter or
+    /// `--include-ignored`.
     OptInForCpuTime,
-    /// Dedicated servers. Starting a real one takes seconds of processor time, so on real servers
-    /// this acts like `OptInForCpuTime`. TLS, SASL, restarts and failovers each have one scenario
-    /// without this mark, so that they are always tested.
+    /// Marks a scenario that starts its own servers. Starting a real one takes seconds of processor
+    /// time, so on real servers it runs only with a filter or `--include-ignored`. TLS, SASL,
+    /// restarts and failovers each have one scenario without this mark, so that they are always
+    /// tested.
     OptInOnRealServers,
     /// Signals, `/proc`, or a listener that drops connection attempts when its queue is full.
     Linux,
 }
 
 impl Need {
-    /// Returns whether `setting` has tests for the scenarios with this requirement. A listed test
-    /// is still ignored if there is an [`unsupported_reason`](Self::unsupported_reason).
-    pub(super) fn is_listed_in(self, setting: Setting) -> bool {
+    /// Returns whether a scenario with this requirement gets a test in `setting`. That test is
+    /// reported as ignored if there is an [`unsupported_reason`](Self::unsupported_reason).
+    pub(super) fn gets_test_in(self, setting: Setting) -> bool {
         match self {
             Self::Ensemble | Self::Throttling => setting == Setting::Real,
             Self::InMemoryServer => setting == Setting::Memory,
@@ -92,7 +93,7 @@ impl Need {
         };
         let (is_unsupported, reason) = match self {
             Self::PersistentWatches => (minor_version < 6, "persistent watches came with 3.6"),
-            Self::ReadOpsSince36 => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
+            Self::NewerReadOps => (minor_version < 7, "multiRead, getEphemerals and whoAmI came with 3.6 and 3.7"),
             Self::ContainersAndTtls => (minor_version < 5, "containers and nodes with a TTL came with 3.5"),
             Self::WatchRemoval => (minor_version < 5, "removing watches came with 3.5"),
             Self::StatInCreateReply => (minor_version < 5, "the Stat of a create came with 3.5"),
@@ -112,6 +113,7 @@ impl Need {
             Self::NullData => (is_keeper, "ClickHouse Keeper returns null data as empty"),
             Self::UnmodifiedAcls => (is_keeper, "ClickHouse Keeper drops entries of access control lists"),
             Self::Linux => (cfg!(not(target_os = "linux")), "the scenario needs Linux"),
+            // These do not depend on the server's version.
             Self::Ensemble
             | Self::InMemoryServer
             | Self::Resolver
@@ -126,8 +128,8 @@ impl Need {
 
 /// Returns the `x` of the real server's version 3.x.
 fn real_minor_version() -> u32 {
-    let status = ensemble::shared().four_letter("srvr").expect("a real server tells its version");
+    let status = ensemble::shared().four_letter("srvr").expect("the real server answers `srvr`");
     let minor_version =
         status.strip_prefix("Zookeeper version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());
-    minor_version.unwrap_or_else(|| panic!("no version of ZooKeeper 3 in {status}"))
+    minor_version.unwrap_or_else(|| panic!("expected a ZooKeeper 3.x version in {status}"))
 }

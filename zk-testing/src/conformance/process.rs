@@ -1,5 +1,5 @@
-//! Clients in a child process. A scenario can pause it, and count its resources apart from those of
-//! other tests.
+//! Runs clients in a child process. A scenario can pause that process, and count its resources
+//! apart from those of other tests.
 //!
 //! The child process is the test binary itself, with an environment variable that names its task.
 //! Under the standard test harness, an otherwise ignored test runs that task. The child reports
@@ -24,8 +24,8 @@ use zk_proto::{
 
 use super::{Adapter, TestContext, context, is_suspended, pause as sleep, wait_for_state, with_timeout, within};
 
-/// Its value is `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the
-/// timeout.
+/// The environment variable that tells the child what to do:
+/// `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the timeout.
 const TASK_VARIABLE: &str = "ZK_TESTING_PROCESS";
 
 /// The name of the ignored test that runs the child's task, if
@@ -35,7 +35,8 @@ const CHILD_TEST: &str = "a_process_of_its_own";
 /// The timeout of a session that must expire.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the parent waits for an expected line from the child.
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A child process that runs clients, and is killed when this is dropped.
 pub(super) struct Process {
@@ -44,8 +45,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts a process with a client that has an ephemeral node `/own`, watches `/watched`, and
-    /// reports its session when `/ask` appears.
+    /// Starts a process with a client that has an ephemeral node `/own`, and watches `/watched`. To
+    /// make the child print its current session id, create the node `/ask`.
     pub(super) fn hold_a_session(servers: &str, timeout: Duration) -> Self {
         Self::start(&format!("hold {servers} {}", timeout.as_millis()))
     }
@@ -53,7 +54,7 @@ impl Process {
     /// Starts a process that creates clients, drops them in every state, and counts their
     /// resources.
     pub(super) fn create_and_drop_clients(servers: &str) -> Self {
-        Self::start(&format!("come-and-go {servers} 0"))
+        Self::start(&format!("create-and-drop {servers} 0"))
     }
 
     fn start(task: &str) -> Self {
@@ -64,7 +65,7 @@ impl Process {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
+        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (sender, lines) = mpsc::channel();
         // The thread ends with the process, or when the receiver is dropped.
         thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
@@ -74,7 +75,7 @@ impl Process {
     /// Waits for a line with this prefix, and returns the rest of it.
     #[track_caller]
     pub(super) fn wait_for_line(&mut self, prefix: &str) -> String {
-        let deadline = Instant::now() + EVENT_TIMEOUT;
+        let deadline = Instant::now() + LINE_TIMEOUT;
         let mut other_lines = Vec::new();
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -84,7 +85,7 @@ impl Process {
                 },
                 Err(RecvTimeoutError::Timeout) => panic!("timed out waiting for {prefix:?}; got {other_lines:?}"),
                 Err(RecvTimeoutError::Disconnected) => {
-                    panic!("the process has ended without {prefix:?}: {other_lines:?}")
+                    panic!("the child exited without printing {prefix:?}; got {other_lines:?}")
                 }
             }
         }
@@ -136,7 +137,7 @@ pub fn main(adapter: impl Adapter) {
     });
     context::run_without_shared_server(adapter, async |context| match name {
         "hold" => hold_a_session(&context, servers, timeout).await,
-        "come-and-go" => create_and_drop_clients(&context, servers).await,
+        "create-and-drop" => create_and_drop_clients(&context, servers).await,
         _ => panic!("no such task: {task}"),
     });
 }
@@ -163,7 +164,7 @@ async fn hold_a_session(context: &TestContext, servers: &str, timeout: Duration)
 
 async fn print_states(client: &Client) {
     let mut states = client.states();
-    // Ends the line that the test harness has begun.
+    // The test harness has printed `test <name> ... ` without a newline.
     println!();
     while let Some(state) = states.next().await {
         match state {
@@ -202,7 +203,7 @@ impl ResourceCounts {
 
 /// The child's side of `Process::create_and_drop_clients`. Panics if a client leaks a resource.
 async fn create_and_drop_clients(context: &TestContext, servers: &str) {
-    // Ends the line that the test harness has begun.
+    // The test harness has printed `test <name> ... ` without a newline.
     println!();
     // A runtime may have sockets of its own, as tokio has for signals.
     let runtime_sockets = ResourceCounts::now(context).sockets;
@@ -268,7 +269,7 @@ async fn wait_for_resources(context: &TestContext, is_met: impl Fn(ResourceCount
     };
     // Gives up before the parent's `wait_for_line` does, so that the message can name the
     // resources.
-    if within(EVENT_TIMEOUT / 2, settled).await.is_none() {
+    if within(LINE_TIMEOUT / 2, settled).await.is_none() {
         panic!("leaked resources: {:?}", ResourceCounts::now(context));
     }
 }

@@ -26,7 +26,7 @@ enum Outcome<T> {
 }
 
 impl<T: Send + 'static> Spawned<T> {
-    /// Returns a handle, and the task that must run for it.
+    /// Returns a handle, and the task that runs `future`. The caller must spawn that task.
     pub(super) fn new(future: impl Future<Output = T> + Send) -> (Self, impl Future<Output = ()> + Send) {
         let shared = Arc::new(Mutex::new(Shared { outcome: Outcome::Running, waker: None }));
         let guard = Guard(shared.clone());
@@ -55,8 +55,8 @@ impl<T> Future for Spawned<T> {
                 Poll::Pending
             }
             Outcome::Done(output) => Poll::Ready(output),
-            Outcome::Panicked => panic!("what ran beside the scenario has panicked"),
-            Outcome::Taken => panic!("its output was taken already"),
+            Outcome::Panicked => panic!("the spawned task panicked"),
+            Outcome::Taken => panic!("`Spawned` polled after completion"),
         }
     }
 }

@@ -28,7 +28,8 @@ use super::{
     table::GROUPS,
 };
 
-/// A default run has a fixed set of scenarios, plus one in this many of the others.
+/// A *default run*, without arguments, always has certain scenarios; see `runs_by_default`. It adds
+/// a sample of the others: about one in this many.
 const SAMPLE_ONE_IN: u64 = 50;
 
 type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
@@ -63,11 +64,12 @@ type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
 /// reported as ignored, with the reason.
 ///
 /// Without arguments, the suite runs the scenarios in which adapters can differ, and a fixed sample
-/// of the others. Set `ZK_TEST_ROTATION` to another number for another sample. Such a run omits the
-/// most CPU-intensive scenarios, and most of those that start their own real servers.
+/// of the others. Set `ZK_TEST_ROTATION` to another number for another sample. A run without
+/// arguments omits the most CPU-intensive scenarios, and most of those that start their own real
+/// servers.
 ///
-/// On Windows, it runs on in-memory servers only. `ZK_TESTING_TIMES=1` lists how long each scenario
-/// took.
+/// On Windows, the suite runs on in-memory servers only. `ZK_TESTING_TIMES=1` lists how long each
+/// scenario took.
 pub struct Suite<A> {
     adapter: fn() -> A,
     settings: Vec<(Setting, ScenarioRunner<A>)>,
@@ -192,7 +194,7 @@ fn scenarios(setting: Setting) -> impl Iterator<Item = (&'static Group, &'static
         if setting == Setting::MemoryByIo && !group.needs.contains(&Need::Resolver) {
             return false;
         }
-        group.needs.iter().chain(scenario.needs).all(|need| need.is_listed_in(setting))
+        group.needs.iter().chain(scenario.needs).all(|need| need.gets_test_in(setting))
     })
 }
 
@@ -236,7 +238,7 @@ fn trial<A: Adapter>(
 
 /// Runs a test in a thread of this name, so that panic messages begin with it.
 fn run_in_named_thread(name: String, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let thread = thread::Builder::new().name(name).spawn(body).expect("the system has a thread left");
+    let thread = thread::Builder::new().name(name).spawn(body).expect("failed to spawn the test thread");
     thread.join().map_err(|payload| panic_message(&*payload))
 }
 
@@ -259,8 +261,8 @@ pub fn run_through_io<A: AdapterWithIo>(adapter: fn() -> A, setting: Setting, gr
 
 fn run_by_name<A: Adapter>(adapter: fn() -> A, run: ScenarioRunner<A>, setting: Setting, group: &str, name: &str) {
     let (group, scenario) = scenarios(setting)
-        .find(|(its_group, scenario)| its_group.name == group && scenario.name == name)
-        .unwrap_or_else(|| panic!("no scenario {group}::{name} is for {setting:?}"));
+        .find(|(candidate, scenario)| candidate.name == group && scenario.name == name)
+        .unwrap_or_else(|| panic!("the setting {setting:?} has no scenario {group}::{name}"));
     match unsupported_reason(setting, group, scenario) {
         // Under the standard harness, a running test cannot mark itself as ignored, so it passes.
         Some(reason) => println!("ignored, {reason}"),

@@ -33,19 +33,20 @@ define_scenarios! {
         a_node_is_deleted_only_without_children_and_at_the_expected_version,
         version_minus_one_matches_any_version,
         paths_are_checked_for_every_operation,
-        children_are_listed_and_all_descendants_are_counted needs [ReadOpsSince36],
-        ephemeral_nodes_are_listed_by_path_prefix needs [ReadOpsSince36],
+        children_are_listed_and_all_descendants_are_counted needs [NewerReadOps],
+        ephemeral_nodes_are_listed_by_path_prefix needs [NewerReadOps],
         access_control_lists_are_read_and_replaced_under_their_own_version needs [UnmodifiedAcls],
-        the_identities_of_a_connection_are_listed needs [ReadOpsSince36],
+        the_identities_of_a_connection_are_listed needs [NewerReadOps],
         all_fields_of_a_new_node_name_one_transaction needs [StatInCreateReply],
         every_read_returns_the_same_stat,
     }
+    // The server's error codes, by situation.
     errors: Core needs [DefaultServerAndTransport] {
         creating needs [ContainersAndTtls],
         changing_and_deleting needs [ConfigurationNode],
-        reading needs [ReadOpsSince36],
-        without_permission needs [ReadOpsSince36],
-        one_permission_at_a_time needs [ReadOpsSince36],
+        reading needs [NewerReadOps],
+        without_permission needs [NewerReadOps],
+        one_permission_at_a_time needs [NewerReadOps],
         operations_of_a_multi needs [ContainersAndTtls],
         watches_that_are_not_there needs [WatchRemoval],
         beyond_a_quota needs [EnforcedQuotas, OptInOnRealServers],
@@ -54,17 +55,17 @@ define_scenarios! {
         a_multi_applies_all_its_operations,
         containers_and_nodes_with_ttl_can_be_made_in_a_multi needs [ContainersAndTtls],
         a_failed_multi_names_the_failed_operation_and_applies_none,
-        an_empty_multi_succeeds needs [ReadOpsSince36],
-        reads_of_a_multi_read_fail_one_by_one needs [ReadOpsSince36],
+        an_empty_multi_succeeds needs [NewerReadOps],
+        reads_of_a_multi_read_fail_one_by_one needs [NewerReadOps],
         the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [PersistentWatches],
     }
     chroot: Core {
         the_connect_string_sets_the_chroot,
-        clients_of_one_session_can_have_different_chroots needs [ReadOpsSince36],
+        clients_of_one_session_can_have_different_chroots needs [NewerReadOps],
         a_missing_chroot_can_only_be_created_from_above,
         the_chroot_itself_can_be_watched needs [PersistentWatches],
         sequential_nodes_are_numbered_below_the_chroot,
-        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [ReadOpsSince36],
+        paths_in_a_multi_and_its_results_are_relative_to_the_chroot needs [NewerReadOps],
         the_configuration_is_the_same_node_under_every_chroot needs [ConfigurationNode],
     }
     load: Adapter {
@@ -108,8 +109,8 @@ define_scenarios! {
         one_shot_watches_take_no_event_from_a_persistent_watch,
     }
     auth: Core needs [DefaultServerAndTransport] {
-        credentials_added_later_apply_to_later_requests needs [ReadOpsSince36],
-        all_credentials_are_sent_again_after_a_reconnect needs [ReadOpsSince36],
+        credentials_added_later_apply_to_later_requests needs [NewerReadOps],
+        all_credentials_are_sent_again_after_a_reconnect needs [NewerReadOps],
         credentials_added_while_disconnected_are_sent_on_the_next_connection,
         the_super_user_ignores_access_control_lists needs [OptInOnRealServers],
         refused_credentials_end_the_session,
@@ -125,7 +126,7 @@ define_scenarios! {
         a_session_is_resumed_with_sasl needs [OptInOnRealServers],
     }
     tls: Adapter needs [DefaultServerAndTransport, Tls] {
-        server_and_client_authenticate_by_certificates needs [ReadOpsSince36],
+        server_and_client_authenticate_by_certificates needs [NewerReadOps],
         a_client_without_a_certificate_is_anonymous_where_none_is_required needs [OptInOnRealServers],
         a_server_with_an_invalid_certificate_is_refused needs [OptInOnRealServers],
         a_client_without_a_certificate_is_refused_where_one_is_required needs [OptInOnRealServers],
@@ -152,6 +153,7 @@ define_scenarios! {
         a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultServerAndTransport],
         a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultServerAndTransport],
     }
+    // Host names that resolve to several addresses.
     names: Adapter needs [Resolver] {
         a_name_works_if_one_of_its_addresses_does,
         clients_spread_over_the_addresses_of_a_name,
@@ -161,7 +163,7 @@ define_scenarios! {
     handover: Adapter needs [DefaultServerAndTransport] {
         closing_a_session_deletes_its_ephemeral_nodes_at_once needs [PersistentWatches],
         dropping_the_last_handle_closes_the_session needs [PersistentWatches],
-        a_session_is_handed_over_with_its_nodes needs [ReadOpsSince36],
+        a_session_is_handed_over_with_its_nodes needs [NewerReadOps],
         a_closed_session_cannot_be_resumed,
         secrets_are_not_printed,
     }
@@ -191,12 +193,13 @@ define_scenarios! {
     old_servers: Adapter {
         detecting_an_old_server_by_a_create_loses_no_request,
         detecting_an_old_server_by_a_watch_removal_loses_no_request,
+        // ClickHouse Keeper's recursive watch events name the watched path instead.
         a_tree_is_followed_though_events_do_not_name_the_node needs [InMemoryServer],
         containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [InMemoryServer],
         a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],
     }
     outage: Adapter needs [DefaultServerAndTransport] {
-        a_session_with_its_watches_survives_a_restarted_server needs [ReadOpsSince36],
+        a_session_with_its_watches_survives_a_restarted_server needs [NewerReadOps],
         a_paused_server_is_noticed_and_its_session_continues needs [OptInOnRealServers],
         a_hundred_thousand_watches_survive_a_restart needs [OptInForCpuTime, WatchRemoval],
     }

@@ -36,7 +36,7 @@ pub(super) async fn await_or_panic<F: IntoFuture>(limit: Duration, future: F, ca
     }
 }
 
-/// Waits until a client's state meets a condition, and returns it.
+/// Waits until a client's state meets a condition, and returns that state.
 #[track_caller]
 pub(super) fn wait_for_state(states: &mut States, is_reached: impl Fn(&State) -> bool) -> impl Future<Output = State> {
     with_timeout(async move {
@@ -45,7 +45,7 @@ pub(super) fn wait_for_state(states: &mut States, is_reached: impl Fn(&State) ->
                 return state;
             }
         }
-        panic!("the states have ended");
+        panic!("the state stream ended before the expected state");
     })
 }
 
@@ -128,7 +128,7 @@ pub(super) fn wait_for_snapshot<V>(
 }
 
 /// Returns the current names of a node's children, sorted. The list is empty if the node is
-/// missing, because the server deletes empty containers.
+/// missing: it may be a container, which the server deletes after its last child.
 pub(super) async fn child_names(client: &Client, path: &str) -> Vec<String> {
     client.sync(path).resend().await.unwrap();
     match client.get_children(path).resend().await {

@@ -1,5 +1,5 @@
-//! Creates and drops clients on all three adapters for a given time, and checks that the resource
-//! use does not grow.
+//! Creates and drops clients on tokio, async-std and blocking threads for a given time, and checks
+//! that the resource use does not grow.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --bin soak -- --minutes 30
@@ -7,10 +7,10 @@
 //! cargo run --release -p zk-tests --bin soak -- --seconds 20 --leak memory
 //! ```
 //!
-//! It runs in rounds: a few seconds of everything that can happen to a client, then a pause in
-//! which no client is left and the server has forgotten every session. At these quiet points it
-//! measures the memory, descriptors and threads of the process, and checks after a warm-up that
-//! they do not rise; see `trend.rs` for the limits. The exit code is 1 if something grows.
+//! The test runs in rounds. Each round uses clients for a few seconds, with cancellations,
+//! disconnects and session expiries. It then waits until all clients and sessions are gone, and
+//! measures the memory, descriptors and threads of the process. After a warm-up, these must not
+//! rise; see `trend.rs` for the limits. The exit code is 1 if something grows.
 
 mod measure;
 mod rounds;
@@ -25,7 +25,7 @@ const USAGE: &str = "usage: soak [--minutes N | --seconds N] [--round SECONDS] [
 
 struct Args {
     duration: Duration,
-    /// How long clients come and go between two quiet points.
+    /// How long each round creates and drops clients.
     round: Duration,
     /// Whether to use a real ZooKeeper instead of the in-memory server.
     real: bool,

@@ -41,10 +41,10 @@ const TASKS: u64 = 3;
 pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
     let server = Server::start(args);
     let address = server.address();
-    let proxy = Proxy::start(address).expect("a port of this machine");
+    let proxy = Proxy::start(address).expect("a local port is free");
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
-    // Has room for all rounds, which take at least a second each. Growing this vector later
-    // would look like a leak.
+    // Allocate up front, because a growing vector would look like a leak. A round takes at least a
+    // second, so one slot per second is enough.
     let mut samples = Vec::with_capacity(usize::try_from(args.duration.as_secs()).unwrap_or(0) + 1);
     let mut leaked_memory = Vec::new();
     let mut leaked_clients = Vec::new();
@@ -70,9 +70,9 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
             None => {}
             Some(Leak::Memory) => leaked_memory.push(vec![1_u8; 256 << 10]),
             Some(Leak::Client) => {
-                let _inside = tokio.enter();
+                let _runtime_guard = tokio.enter();
                 let builder = Builder::new(&context.servers).expect("an address").with_runtime(Tokio);
-                leaked_clients.push(tokio.block_on(builder.connect()).expect("the server is there"));
+                leaked_clients.push(tokio.block_on(builder.connect()).expect("the server is reachable"));
             }
         }
     }
@@ -94,7 +94,7 @@ impl Server {
         if args.real {
             Self::Real(Box::new(ensemble::Server::start().expect("a real server")))
         } else {
-            Self::InMemory(Box::new(TestServer::start().expect("a port of this machine")))
+            Self::InMemory(Box::new(TestServer::start().expect("a local port is free")))
         }
     }
 

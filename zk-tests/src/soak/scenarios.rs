@@ -1,4 +1,4 @@
-//! Short lives of clients: each scenario connects clients, uses them, and drops them, often in the
+//! The scenarios of the soak test. Each connects clients, uses them, and drops them, often in the
 //! middle of an operation.
 //!
 //! The soak test repeats them to find leaks of memory, file descriptors and threads. So they assert
@@ -59,7 +59,7 @@ impl SoakContext<'_> {
                 6 => Box::pin(task.locks()),
                 _ => Box::pin(task.cache()),
             };
-            // A scenario that hangs is dropped too.
+            // A scenario that hangs is cancelled, and not counted.
             if let Some(Ok(())) = with_timeout(Duration::from_secs(5), work).await {
                 self.completed[scenario].fetch_add(1, Ordering::Relaxed);
             }
@@ -133,8 +133,8 @@ impl<R: Runtime + Clone> Task<'_, R> {
             let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][self.rng.below(2)];
             persistent.push(client.add_watch(&node, mode).await?);
         }
-        one_shot.truncate(self.rng.below(40));
-        persistent.truncate(self.rng.below(20));
+        one_shot.truncate(self.rng.below(one_shot.len()));
+        persistent.truncate(self.rng.below(persistent.len()));
         client.set_data(&node, b"1").await?;
         if let Some(watcher) = persistent.first_mut() {
             watcher.next().await;

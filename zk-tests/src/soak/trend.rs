@@ -8,10 +8,10 @@ use std::fmt;
 
 use super::measure::Sample;
 
-/// The share of the run that is not used.
+/// The initial fraction of the run, whose samples are ignored.
 const WARM_UP: f64 = 0.3;
 
-/// With fewer points, no line is fitted.
+/// The minimum number of samples after the warm-up. With fewer, the run fails.
 const MIN_POINTS: usize = 4;
 
 /// A quantity, and the most that it may rise by.
@@ -92,10 +92,10 @@ mod tests {
     use super::*;
 
     fn samples(allocated: impl Fn(usize) -> f64) -> Vec<Sample> {
-        let sample = |number: usize| Sample {
-            at: number as f64,
+        let sample = |second: usize| Sample {
+            at: second as f64,
             resident_bytes: 1e8,
-            allocated_bytes: allocated(number),
+            allocated_bytes: allocated(second),
             descriptors: 20.0,
             threads: 9.0,
             watches: 0.0,
@@ -104,27 +104,27 @@ mod tests {
         (0..100).step_by(2).map(sample).collect()
     }
 
-    fn grown(samples: &[Sample]) -> Vec<&'static str> {
+    fn not_flat(samples: &[Sample]) -> Vec<&'static str> {
         trends(samples).iter().filter(|trend| !trend.is_flat()).map(|trend| trend.name).collect()
     }
 
     #[test]
     fn a_series_that_stops_growing_after_warm_up_is_flat() {
-        let noisy = |number: usize| 1e6 + if number % 4 == 0 { 1e5 } else { 0.0 };
-        assert_eq!(grown(&samples(noisy)), [""; 0]);
-        let warming = |number: usize| if number < 30 { number as f64 * 1e6 } else { 3e7 };
-        assert_eq!(grown(&samples(warming)), [""; 0]);
+        let noisy = |second: usize| 1e6 + if second % 4 == 0 { 1e5 } else { 0.0 };
+        assert_eq!(not_flat(&samples(noisy)), Vec::<&str>::new());
+        let warming = |second: usize| if second < 30 { second as f64 * 1e6 } else { 3e7 };
+        assert_eq!(not_flat(&samples(warming)), Vec::<&str>::new());
     }
 
     #[test]
     fn slow_steady_growth_is_found() {
-        // The samples after the warm-up run from 30 to 98. They rise by 272 KiB; the limit is 192.
-        let leaking = |number: usize| 1e6 + number as f64 * 4096.0;
-        assert_eq!(grown(&samples(leaking)), ["allocated bytes"]);
+        // After the warm-up, the rise is (98 s - 30 s) * 4 KiB/s = 272 KiB. The limit is 192 KiB.
+        let leaking = |second: usize| 1e6 + second as f64 * 4096.0;
+        assert_eq!(not_flat(&samples(leaking)), ["allocated bytes"]);
     }
 
     #[test]
     fn a_run_without_samples_is_not_flat() {
-        assert_eq!(grown(&[]).len(), QUANTITIES.len());
+        assert_eq!(not_flat(&[]).len(), QUANTITIES.len());
     }
 }

@@ -25,7 +25,7 @@ pub trait Target {
     fn open(&mut self, server: &Server, timeout: Duration) -> Result<(), Self::Error>;
     /// Closes the connection.
     fn close(&mut self);
-    /// Writes these bytes, or the beginning of them. Returns how many.
+    /// Writes some or all of `bytes`. Returns the number of bytes written.
     fn write(&mut self, bytes: &[u8]) -> Result<usize, Self::Error>;
     /// Waits for bytes, and returns how many there are: 0 after the timeout. Fails at the end of
     /// the stream. Without a connection, it waits for the timeout.
@@ -49,7 +49,8 @@ pub fn drive<T, W: Clone>(
             handle(event, session);
         }
         match session.poll_action(&mut links, target.now()) {
-            // A loop with other work must also read here, without blocking.
+            // Events are ready, and the next iteration handles them. A loop that always has other
+            // work may never get `Wait`, so it must also read here, without blocking.
             Action::Work => {}
             Action::Close(_) => target.close(),
             Action::Dial { link, server, timeout } => match target.open(&server, timeout) {

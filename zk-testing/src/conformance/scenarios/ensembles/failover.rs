@@ -16,13 +16,13 @@ use crate::conformance::{
     with_timeout,
 };
 
-/// Returns the member that serves a client.
+/// Returns the index of the member that serves a client.
 fn serving_member(client: &Client, ensemble: &Ensemble) -> usize {
     let port = client.server().unwrap().port;
     ensemble.servers().iter().position(|server| server.port() == port).unwrap()
 }
 
-/// Connects with all members in the list, until a follower serves the client.
+/// Connects new clients to the ensemble until one happens to reach a follower, and returns it.
 async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeout: Duration) -> Client {
     let leader = ensemble.leader().unwrap();
     loop {
@@ -66,9 +66,9 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     client.create("/list", b"").await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     client.create("/node", b"").await.unwrap();
-    let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
-    let (_, mut absent) = client.exists("/absent").watch().await.unwrap();
-    let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+    let (_, _, mut data_watcher) = client.get_data("/node").watch().await.unwrap();
+    let (_, mut exists_watcher) = client.exists("/absent").watch().await.unwrap();
+    let mut recursive_watcher = client.add_watch("/node", PersistentRecursive).await.unwrap();
     let writer = spawn_writer(&context, &client);
     let mut states = client.states();
 
@@ -96,10 +96,10 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     assert!(other.exists("/own").await.unwrap().is_some());
     other.set_data("/node", b"").await.unwrap();
     other.create("/absent", b"").await.unwrap();
-    assert_eq!(next_event(&mut data).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
+    assert_eq!(next_event(&mut data_watcher).await, (NodeDataChanged, "/node".to_string()));
+    assert_eq!(next_event(&mut exists_watcher).await, (NodeCreated, "/absent".to_string()));
     // Skips the `Resync` events that the reconnects have caused.
-    while next_event(&mut tree).await != (NodeDataChanged, "/node".to_string()) {}
+    while next_event(&mut recursive_watcher).await != (NodeDataChanged, "/node".to_string()) {}
 
     // Stops the writer. Every confirmed create must exist, and each lost one may.
     other.create("/end", b"").await.unwrap();
@@ -118,7 +118,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     let follower = serving_member(&client, &ensemble);
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut absent) = client.exists("/absent").watch().await.unwrap();
+    let (_, mut exists_watcher) = client.exists("/absent").watch().await.unwrap();
     let mut states = client.states();
 
     ensemble.server(follower).pause().unwrap();
@@ -130,7 +130,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     assert_ne!(serving_member(&client, &ensemble), follower);
     assert_eq!(client.session(), session);
     client.create("/absent", b"").await.unwrap();
-    assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
+    assert_eq!(next_event(&mut exists_watcher).await, (NodeCreated, "/absent".to_string()));
     ensemble.server(follower).resume().unwrap();
 }
 
@@ -149,8 +149,9 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
         server.kill().unwrap();
     }
     let State::Suspended { valid_until, .. } = wait_for_state(&mut states, is_suspended).await else { unreachable!() };
-    // `valid_until` is a quarter of the timeout before the session could expire, so this sleeps
-    // past that expiry. The restarted ensemble gives the session a full timeout again.
+    // Sleeps until the session would have expired. `valid_until` includes a safety margin of
+    // `timeout / 4`, so adding `timeout / 2` is enough. The restarted ensemble gives the session a
+    // full timeout again.
     with_timeout(client.sleep_until(valid_until + timeout / 2)).await.unwrap();
     let queued = client.delete("/own").send();
     ensemble.start_again(&[0, 1, 2]).unwrap();

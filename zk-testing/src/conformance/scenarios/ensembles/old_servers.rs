@@ -19,8 +19,8 @@ use crate::{
     server::Version,
 };
 
-/// The number of clients, each of which detects the server's capabilities anew. The timing of
-/// requests varies, so the scenarios repeat. The exact number does not matter.
+/// How often a scenario repeats, because the timing of its requests varies. Each repetition uses a
+/// new client, which detects the server's capabilities anew. The exact number does not matter.
 const CLIENTS: usize = 40;
 
 pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestContext) {
@@ -37,7 +37,7 @@ pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestC
         with_timeout(before).await.unwrap();
         let (path, _) = with_timeout(created).await.unwrap();
         let (children, _) = with_timeout(after).await.unwrap();
-        assert!(children.iter().any(|child| path.ends_with(child)), "a read shows what was written before it");
+        assert!(children.iter().any(|child| path.ends_with(child)), "the child list lacks the new node");
         with_timeout(written).await.unwrap();
         with_timeout(client.close()).await;
     }
@@ -78,7 +78,7 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
     }
     client.create("/a/c", b"").await.unwrap();
     while view.get("/a/c").is_none() {
-        assert!(view.get("/a").is_some(), "only its child was deleted");
+        assert!(view.get("/a").is_some(), "the cache lost /a, although only /a/b was deleted");
         view = with_timeout(cache.changed(&view)).await.unwrap();
     }
 

@@ -112,7 +112,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     assert_eq!(
         watchers.iter_mut().map(|watcher| events_so_far(watcher).len()).sum::<usize>(),
         0,
-        "no other watch fired"
+        "a watch fired although its node was not created"
     );
     // Dropping a watcher removes its watch from the server. The test drops only a tenth of them,
     // because old servers remove just a few thousand watches a second.

@@ -94,11 +94,11 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
     let mut states = client.states();
 
-    // Without local sessions, a read-only server refuses every session, as the second client below
-    // shows. `client` must not take that refusal for an expiry.
+    // Without local sessions, a read-only server refuses every session, as the failed `connect`
+    // below shows. `client` must not conclude from a refusal that its session has expired.
     kill_all_but_one(&ensemble);
-    let refused = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
-    let error = with_timeout(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
+    let second_builder = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
+    let error = with_timeout(second_builder.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     let (_server, cause) = &failure.servers[0];
     let cause = cause.as_deref().unwrap_or_default();
@@ -121,8 +121,7 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
     // The first item is the current state: the client is still connected before the pause.
     assert!(is_connected(&with_timeout(states.next()).await.unwrap()));
 
-    // The two others form a quorum, while the client's server is paused, and so kept from joining
-    // it.
+    // Pauses the client's server, so that the other two form a quorum without it.
     ensemble.server(SURVIVOR).pause().unwrap();
     ensemble.start_again(&[1, 2]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();

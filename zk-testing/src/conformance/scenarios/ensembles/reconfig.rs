@@ -37,8 +37,8 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
     assert_eq!(events_so_far(&mut watcher), []);
 
-    // The member that leaves is neither the leader nor the server of this client, which would have
-    // to reconnect.
+    // Chooses a member to remove. Removing the leader or the client's own server would make the
+    // client reconnect.
     let leader = ensemble.leader().unwrap();
     let serving = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
     let leaving = (0..3).find(|index| ![leader, serving].contains(index)).unwrap();
@@ -76,7 +76,8 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     // A watch on an ordinary node, unrelated to `/zookeeper/config`. It must survive the move.
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
-    // The other servers do not know the local session, so the move ends at the first server again.
+    // The client tries to move, but the other servers do not know its local session. So it
+    // reconnects to the server that it has left.
     let first_port = client.server().unwrap().port;
     let mut states = client.states();
     client.move_to_another_server();
@@ -100,7 +101,8 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     assert_client_tracks_members(&context, &ensemble, &admin, follower).await;
 }
 
-/// A client that is given only the member `leaving` learns of all members, and of its removal.
+/// Connects a client to the member `leaving` alone. The client must discover the other members, and
+/// drop `leaving` from its server list once `admin` has removed that member.
 async fn assert_client_tracks_members(context: &TestContext, ensemble: &Ensemble, admin: &Client, leaving: usize) {
     let tracking_client = context.connect(&ensemble.server(leaving).connect_string()).await;
     tracking_client.follow_ensemble().await.unwrap();

@@ -26,8 +26,8 @@ pub(in crate::tokio::cluster) enum Heartbeats {
 impl ClusterState {
     /// Lets an idle client skip its heartbeats, if the server would answer them at once.
     ///
-    /// Three parties must know: the client's driver (through `peer.hooks`), the server, and the
-    /// cluster's own record (`client`).
+    /// `peer` is the cluster's handle to the client. While its driver sleeps, the client reads the
+    /// time from `clock`.
     pub(in crate::tokio::cluster) fn try_skip_heartbeats(
         &mut self,
         peer: &Peer,
@@ -56,8 +56,10 @@ impl ClusterState {
 
     /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
     /// server.
-    pub(in crate::tokio::cluster) fn resume_heartbeats(&mut self, client: usize) {
-        let Some(client) = self.clients.get_mut(&client).filter(|client| client.is_skipping_heartbeats) else { return };
+    pub(in crate::tokio::cluster) fn resume_heartbeats(&mut self, client_number: usize) {
+        let Some(client) = self.clients.get_mut(&client_number).filter(|client| client.is_skipping_heartbeats) else {
+            return;
+        };
         let link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
         client.stop_skipping(&mut self.server, link, self.clock.now());
     }
@@ -88,10 +90,12 @@ impl ClusterState {
 impl Client {
     fn stop_skipping(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
         self.is_skipping_heartbeats = false;
+        // The hook returns `None` if the client has been dropped, or was not skipping.
         let (skipped_count, last_sent) = self.peer.hooks.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
-            // Skipped heartbeats count as answered. Otherwise a fault would see a long silence.
+            // Skipped heartbeats count as answered. Otherwise the fault injector, which reads
+            // `last_received`, would find that the connection had been silent all this time.
             link.last_received = link.last_received.max(last_sent);
         }
     }

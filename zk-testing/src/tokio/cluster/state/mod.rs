@@ -1,12 +1,11 @@
 //! The state of a [`Cluster`](super::Cluster): the in-memory server and its connections. Clients,
 //! the cluster's methods and a timer task share it.
 //!
-//! The server has no task of its own for requests. A client's write runs it:
+//! The server processes a request synchronously, inside the client's call to `write`:
 //!
 //! 1. `feed_server` passes the connection's input to the server.
-//! 2. `finish_turn` follows whatever has run the server. It calls `send_and_close_if_ended` for
-//!    each connection with output, and then sees to the timer.
-//! 3. `send_and_close_if_ended` leaves the replies and events in the connection's [`Link`].
+//! 2. `finish_turn` moves the resulting replies and events into each connection's [`Link`], the
+//!    in-memory socket from which the client reads. It then reschedules the timer task.
 //!
 //! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
 //! that injects them.
@@ -49,24 +48,25 @@ pub(super) struct ClusterState {
     pub(super) server: Server,
     /// Whether the server reads nothing, writes nothing, and handles no timeout.
     pub(super) is_paused: bool,
+    /// Whether new connections are refused.
     pub(super) is_refusing: bool,
     /// The delay of replies and events.
     pub(super) delay: Duration,
-    /// Until this time, `Fault::Outage` refuses all clients but those of `Cluster::reliable`.
+    /// The end of an injected outage. Until then, only clients exempt from faults can connect.
     outage_until: Instant,
     clock: Clock,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The clients by their numbers, as long as they have a connection.
     clients: BTreeMap<usize, Client>,
-    /// Connections with bytes that arrive later, in either direction.
+    /// When delayed bytes are due, and on which connection. Covers both directions.
     delayed: BTreeSet<(Instant, ConnectionId)>,
     timer_task: Option<Waker>,
     /// When the timer task wakes by itself.
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Handles of the clients whose rechecks are on hold. A *recheck* is a recipe's periodic read,
-    /// which finds a change whose watch event the server has withheld because of an ACL. None is
-    /// needed until the server may withhold events.
+    /// Test hooks of the clients whose rechecks are suspended. A server withholds watch events for
+    /// nodes that a client may not read, so recipes periodically *recheck* their nodes. That is
+    /// unnecessary until some ACL restricts reading.
     rechecks_on_hold: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
@@ -74,7 +74,7 @@ pub(super) struct ClusterState {
 
 /// The cluster's record of a connected client.
 struct Client {
-    /// The part that the client's driver shares.
+    /// State shared with the client's driver.
     peer: Arc<Peer>,
     /// The client's newest connection.
     connection: ConnectionId,
@@ -140,6 +140,7 @@ impl ClusterState {
         self.clock.now()
     }
 
+    /// Returns a different random seed for each client, the same in every run of a test.
     pub(super) fn take_seed(&mut self) -> u64 {
         self.last_seed += 1;
         self.last_seed
@@ -203,8 +204,8 @@ impl ClusterState {
         }
     }
 
-    /// Resumes after a pause. Before it reads anything, expires sessions that were silent for too
-    /// long.
+    /// Resumes a paused server. Before it reads any input, the server expires sessions that were
+    /// silent for too long.
     pub(super) fn resume(&mut self) {
         self.is_paused = false;
         let now = self.now();
@@ -220,15 +221,17 @@ impl ClusterState {
 
     /// Handles the server's due timeouts. Call it before any input.
     ///
-    /// The timer task sleeps through the server's periodic checks for empty containers if they
-    /// would find nothing. Such an overdue check must run before the input changes the tree.
+    /// The server periodically deletes empty containers. The timer task does not wake for that
+    /// while there are none, so the check may be overdue. If it ran after the input, it would
+    /// immediately delete a container that the input has just emptied.
     pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);
         }
     }
 
-    /// Acts on all that the server has done. Call it after each input, timeout or other change.
+    /// Delivers the server's output, resumes rechecks if they have become necessary, and
+    /// reschedules the timer task. Call it after each input, timeout or other change.
     pub(super) fn finish_turn(&mut self, now: Instant) {
         while let Some(id) = self.server.poll_ready() {
             self.send_and_close_if_ended(id, now);
@@ -250,7 +253,8 @@ impl ClusterState {
 
     /// Handles the timeouts and delayed bytes that are due. Returns when to call this again.
     fn handle_timer(&mut self, waker: &Waker) -> Option<Instant> {
-        // The timer task is the caller. Without its waker, `finish_turn` cannot wake it again.
+        // This runs in the timer task. Clear the waker, so that `finish_turn` below does not wake
+        // the task needlessly.
         self.timer_task = None;
         let now = self.now();
         self.handle_server_timeouts(now);
@@ -304,7 +308,7 @@ impl ClusterState {
         }
     }
 
-    /// Moves the server's output for a connection to its link, and closes it if it has ended.
+    /// Moves the server's output for a connection to its link, and then calls `close_if_ended`.
     fn send_and_close_if_ended(&mut self, id: ConnectionId, now: Instant) {
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
@@ -324,7 +328,7 @@ impl ClusterState {
         self.close_if_ended(id, now);
     }
 
-    /// A connection has ended if a fault has cut it, or the server wants to close it.
+    /// Closes a connection if an injected fault has cut it, or the server wants it closed.
     fn close_if_ended(&mut self, id: ConnectionId, now: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let is_cut = connection.is_cut_by_fault();
@@ -336,7 +340,7 @@ impl ClusterState {
         if is_aborted_by_server {
             connection.link.discard_delayed(now);
         }
-        // `Fault::Outage` begins on this connection, and then disconnects the other clients.
+        // If the injected fault is an outage, the other clients must be disconnected too.
         let outage_until = connection.tap.as_mut().and_then(|tap| tap.outage_until.take());
         self.close_server_side(id);
         if let Some(until) = outage_until {
@@ -353,7 +357,7 @@ impl ClusterState {
         }
     }
 
-    /// Also forgets the connection, if the client has closed its side already.
+    /// Closes the server's side of a connection. Removes the connection once both sides are closed.
     fn close_server_side(&mut self, id: ConnectionId) {
         self.server.handle_disconnected(id);
         let Some(Connection { link, .. }) = self.connections.get_mut(&id) else { return };
