@@ -1,6 +1,6 @@
 //! Writes results to standard output.
 //!
-//! On a terminal, text passes through [`escape`], so that a server cannot send it control
+//! On a terminal, text passes through [`escape`], so that a server cannot inject terminal control
 //! sequences. Files and pipes get the text unchanged. The modules below format particular results.
 
 pub(crate) mod change;

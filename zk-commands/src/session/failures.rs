@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 #[derive(Clone)]
 pub(crate) struct NonFatalFailures {
     client: Client,
-    /// In a command with two trees: the label of this one, such as "source".
+    /// In a command with two trees, such as `mirror`: which tree `client` accesses, e.g. "source".
     pub(super) side: Option<&'static str>,
     json: bool,
     /// 0 until a failure is reported.
@@ -42,7 +42,8 @@ impl NonFatalFailures {
         self.count.get()
     }
 
-    /// Returns the failure of a command that writes nothing, because some nodes were unreadable.
+    /// Returns the error with which a command aborts before its first write, because some nodes or
+    /// their ACLs ("lists" in the message) were unreadable.
     pub(crate) fn incomplete_failure(&self) -> Failure {
         let exit = if self.first_exit_code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
         Failure::new(exit, "not all nodes and lists can be read; nothing was changed")
@@ -59,8 +60,8 @@ impl NonFatalFailures {
         let chroot = self.client.root().as_str();
         let failure = match (self.client.server(), self.side) {
             (Some(server), _) => failure.at_server(format_args!("{server}{chroot}")),
-            // Not connected, so name all of this side's servers. If the field stayed empty,
-            // `session::run` would fill in its own server, which may belong to the other side.
+            // Not connected, so name all of this side's servers. A failure without a server later
+            // gets that of the command's main session, which may belong to the other side.
             (None, Some(_)) => failure.at_server(format_args!("{}{chroot}", self.client.servers())),
             (None, None) => failure,
         };
@@ -70,8 +71,8 @@ impl NonFatalFailures {
         }
     }
 
-    /// Returns the result of the command: its own failure, or else the first one that did not end
-    /// it.
+    /// Returns the result of the command: the failure in `result`, or else the exit code of the
+    /// first failure passed to [`report`](Self::report).
     pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         match (result, self.first_exit_code.get()) {
             (Ok(()), 0) => Ok(()),

@@ -30,7 +30,8 @@ use crate::{
 const CONNECT_MESSAGE_DELAY: Duration = Duration::from_millis(800);
 
 thread_local! {
-    /// The session that all commands of the shell share, without the chroot, and its settings.
+    /// The client that all commands of `zk shell` share, and the builder that created it. The
+    /// client has no chroot: each command applies its own.
     static SHELL_SESSION: RefCell<Option<(Client, Builder)>> = const { RefCell::new(None) };
 }
 
@@ -141,7 +142,7 @@ impl Session {
     }
 
     /// Opens a session with other servers. It shares the record of reported failures with `self`.
-    /// As with [`run`], it is replaced if it expires.
+    /// As with [`run`], the client starts a new session after an expiry.
     pub(crate) fn connect_to(&self, options: &Options, servers: &str) -> Result<Self, Failure> {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
@@ -172,7 +173,7 @@ pub(crate) fn why_presumed_lost(client: &Client) -> Lapse {
     client.last_lapse().unwrap_or(Lapse::Disconnected)
 }
 
-/// Prints why the last connection or session was lost, and `path`, which depended on it.
+/// Prints why the last connection or session was lost, if known. `path` is the affected node.
 pub(crate) fn print_why_lost(client: &Client, path: &str) {
     if let Some(report) = client.last_loss() {
         note(format_args!("zk: {path}: {report}"));
@@ -206,7 +207,8 @@ pub(crate) fn parse(servers: &str) -> Result<ConnectString, Failure> {
     servers.parse().map_err(|error| Error::from(error).into())
 }
 
-/// Waits for a session, and prints a message when that takes long. Also returns its settings.
+/// Waits for a session, and prints a message when that takes long. Returns the client, which has no
+/// chroot, and the builder that created it.
 fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> Result<(Client, Builder), Failure> {
     let builder = builder(options, servers, on_expiry)?;
     let mut connecting = pin!(builder.clone().connect());

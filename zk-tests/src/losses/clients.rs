@@ -16,7 +16,7 @@ use std::{
 
 use zk_tokio::{Client, State};
 
-/// The number of clients. Their session timeouts are between the two below.
+/// The number of clients. Their session timeouts are spread evenly between the two bounds below.
 pub(crate) const CLIENTS: u32 = 10;
 pub(crate) const SHORTEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,8 @@ pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of worker threads of the clients' runtime.
 const WORKERS: usize = 2;
 
-/// The variable with the connect string. A process that finds it runs the clients.
+/// The environment variable that passes the connect string to the child. If it is set, this process
+/// is the child.
 const SERVERS: &str = "ZK_LOSSES_SERVERS";
 
 /// The cause that a client reports for the loss of its connection.
@@ -140,6 +141,6 @@ async fn report(client: Client) {
             eprintln!("{report:#}");
         }
     }
-    // The session lives on, as that of a program would.
+    // Keep `client` alive, so that its session stays open as in a real application.
     std::future::pending::<()>().await;
 }

@@ -19,7 +19,7 @@ pub(crate) enum Fault {
     ServersKilled,
     /// Two of three servers killed.
     QuorumLost,
-    /// No packet comes through.
+    /// All packets between the clients and the proxies dropped.
     NoPackets,
     /// Connections closed by the proxies.
     ConnectionsCut,
@@ -53,11 +53,11 @@ impl Fault {
     /// Returns whether `self` can begin while `other` is in effect.
     fn can_follow(self, other: Self) -> bool {
         match other {
-            // There are no processes and no connections left.
+            // No server is left to pause or kill, and no connection to cut.
             Self::ServersKilled => !matches!(self, Self::ServersPaused | Self::QuorumLost | Self::ConnectionsCut),
-            // The client does not learn that a connection was closed.
+            // While packets are dropped, the client would not notice a cut.
             Self::NoPackets => self != Self::ConnectionsCut,
-            // A stopped process reads no commands.
+            // A stopped process cannot read the command that makes it block its executor.
             Self::ClientPaused => self != Self::ExecutorBlocked,
             _ => true,
         }
@@ -69,8 +69,8 @@ impl Fault {
         match self {
             Self::ServersPaused => &["server-silent"],
             Self::ServersKilled => &["servers-down"],
-            // A killed server closes its connections, and the third one serves until it notices
-            // that it is alone.
+            // "server-closed" is right too: a killed server's connections are closed, and the
+            // surviving server keeps serving until it notices that it has lost the quorum.
             Self::QuorumLost => &["no-quorum", "election-too-long", "server-closed"],
             Self::NoPackets => &["network-lost", "server-unreachable"],
             Self::ConnectionsCut => &["server-closed"],
@@ -178,13 +178,14 @@ impl Testbed {
     }
 }
 
-/// Varies by round, so that faults begin at different times between two heartbeats.
+/// Returns the wait before the first fault. It varies by round, so that faults begin at different
+/// times between two heartbeats.
 fn start_delay(round: u32) -> Duration {
     let fifths = round % 5 + 1;
     LONGEST_TIMEOUT / 5 * fifths
 }
 
-/// Varies by round, and always exceeds the session timeouts.
+/// Returns how long a fault lasts. This varies by round, and always exceeds the session timeouts.
 fn fault_duration(round: u32) -> Duration {
     const PERCENTAGES: [u32; 4] = [120, 150, 180, 210];
     LONGEST_TIMEOUT * PERCENTAGES[round as usize % PERCENTAGES.len()] / 100

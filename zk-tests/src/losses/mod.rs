@@ -1,14 +1,14 @@
-//! Makes clients lose their connections to real servers, each time for a cause that is known, and
-//! compares it with the cause that the clients report.
+//! Checks that clients diagnose a lost connection correctly. Injects known faults while they are
+//! connected to real servers, and compares each fault with the cause that the clients report.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --bin losses -- 3
 //! ```
 //!
-//! This injects each cause and each pair of causes three times, and prints the reported causes.
+//! This injects each fault and each pair of faults three times, and prints the reported causes.
 //! Fails if fewer than 95% of the clients report an injected cause, or one reports a wrong cause as
-//! certain. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. A second number sets how
-//! many ensembles are used at the same time; the default is 3.
+//! certain. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. An optional second
+//! argument sets how many ensembles are used at the same time; the default is 3.
 
 mod clients;
 mod faults;
@@ -44,7 +44,8 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
 /// The faults that were injected, and the cause that one client has reported.
 type Report<'a> = (&'a [Fault], ReportedCause);
 
-/// Runs each case `rounds` times. The cases mostly wait, so several ensembles share them.
+/// Runs each case `rounds` times. A case spends most of its time sleeping, so the cases are spread
+/// over `ensembles` threads, each with its own ensemble.
 fn run_in_parallel(cases: &[Vec<Fault>], rounds: u32, ensembles: u32) -> io::Result<Vec<Report<'_>>> {
     let reported = Mutex::new(Vec::new());
     let work = Mutex::new((0..rounds).flat_map(|round| cases.iter().map(move |faults| (faults, round))));

@@ -11,10 +11,9 @@ use std::{
 /// The environment variable that tells the re-executed program that it is in the namespace.
 const IN_NAMESPACE: &str = "ZK_LOSSES_OWN_NETWORK";
 
-/// Arguments that set up the loopback device: the first line for `ip`, the others for `tc`. Class
-/// 1:1, the default, forwards packets. Class 1:2 drops them, because its queue has length 0.
-const LOOPBACK_SETUP: [&str; 5] = [
-    "link set lo up",
+/// The `tc` commands that give the loopback device two traffic classes. Class 1:1, the default,
+/// forwards packets. Class 1:2 drops them, because its queue has length 0.
+const TRAFFIC_CLASS_SETUP: [&str; 4] = [
     "qdisc add dev lo root handle 1: htb default 1",
     "class add dev lo parent 1: classid 1:1 htb rate 10gbit quantum 60000",
     "class add dev lo parent 1: classid 1:2 htb rate 10gbit quantum 60000",
@@ -30,9 +29,8 @@ pub(crate) fn enter_own_network() -> io::Result<()> {
         // `exec` returns only if it fails.
         return Err(command.env(IN_NAMESPACE, "yes").exec());
     }
-    let [up, queues @ ..] = LOOPBACK_SETUP;
-    run("ip", up)?;
-    queues.into_iter().try_for_each(|queue| run("tc", queue))
+    run("ip", "link set lo up")?;
+    TRAFFIC_CLASS_SETUP.into_iter().try_for_each(|arguments| run("tc", arguments))
 }
 
 fn run(program: &str, arguments: &str) -> io::Result<()> {
@@ -47,7 +45,7 @@ fn run(program: &str, arguments: &str) -> io::Result<()> {
     }
 }
 
-/// Ports whose packets get lost, until this is dropped.
+/// A guard that discards all packets from or to some ports for as long as it exists.
 pub(crate) struct DroppedPorts {
     /// The `tc` priority of the filters, which identifies them for removal.
     priority: u32,
@@ -71,6 +69,6 @@ impl DroppedPorts {
 impl Drop for DroppedPorts {
     fn drop(&mut self) {
         let removed = run("tc", &format!("filter del dev lo parent 1: prio {}", self.priority));
-        removed.expect("the packets come through again");
+        removed.expect("`tc` should remove the packet filters");
     }
 }

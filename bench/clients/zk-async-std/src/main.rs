@@ -1,4 +1,5 @@
-//! Benchmarks this project's client on async-std.
+//! Benchmarks this project's client on async-std. The workloads are in the crate `zk_client`, which
+//! is generic over a [`Runtime`].
 
 use std::{future::Future, time::Duration};
 

@@ -33,8 +33,8 @@ fn main() {
     let write = |path: &str, data: &[u8]| client.set_data(path, data.to_vec(), None).expect("the request succeeds");
     match args.workload {
         Workload::OneByOne => one_by_one(args, || read(SMALL_NODE)),
-        // `on_threads` measures threads that each make one call at a time. It uses the thread count
-        // that gives the highest throughput.
+        // `on_threads` runs the given number of threads, which each make one call at a time. So
+        // `TASKS` or `LARGE_WINDOW` is the number of requests in flight.
         Workload::Reads | Workload::Tasks => on_threads(args, TASKS, || read(next_node())),
         Workload::Writes => on_threads(args, TASKS, || write(SMALL_NODE, &SMALL_DATA)),
         Workload::LargeReads => on_threads(args, LARGE_WINDOW, || read(LARGE_NODE)),

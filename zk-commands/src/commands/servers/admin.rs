@@ -21,9 +21,9 @@ use crate::{
 
 /// Send a four-letter word to every server in the list
 ///
-/// This needs no session, and also works on servers without a quorum. The words are commands too
-/// ("zk ruok"), except stat, which prints the stat of a node. With several servers, each line
-/// begins with the server.
+/// This needs no session, and also works on servers without a quorum. "zk ruok" is short for "zk
+/// admin ruok". Every word has such a shorthand except stat, because "zk stat" prints the stat of a
+/// node. With several servers, each output line begins with the server's address.
 ///
 /// Servers answer only words that their configuration allows (4lw.commands.whitelist), by default
 /// only srvr.

@@ -22,19 +22,20 @@ use crate::{
 };
 
 const AFTER_HELP: &str = "\
-Each change is a line: the time, the transaction, the session, the operation, and the state before:
+Each change is a line: the time, the transaction, the session, the operation, and the previous state:
   2026-11-22T10:00:00.123Z 0x1f 0x1000a3b2c4d0000 delete /db, was \"host=db1\"
-Some operations are part of another one: multi, closeSession (the session of an ephemeral node was \
-closed or has expired), deleteContainer (by the servers, session 0x0).
+If a change is part of a larger operation, the line names that in parentheses: multi, closeSession \
+(the session of an ephemeral node was closed or has expired), or deleteContainer (by the servers, \
+session 0x0).
 
-The state before comes from earlier records and snapshots, so pass the whole folder. If neither \
+The previous state comes from earlier records and snapshots, so pass the whole folder. If neither \
 contains it, the line says so. Missing or damaged records are reported on standard error, and the \
-exit code is 1 then.
+command then exits with 1.
 
-Transaction logs contain no addresses. Servers write these to their own log (since 3.6 only at the \
-level DEBUG), and to their audit log: --server-log reads both.
+Transaction logs contain no client addresses. Servers write these to their own log (since 3.6 only \
+at the level DEBUG), and to their audit log: --server-log reads both.
 
-These files contain all data, without regard to access control lists. Protect them accordingly.";
+Transaction logs and snapshots expose all data, regardless of ACLs. Protect them accordingly.";
 
 /// Print the history of a server from its transaction logs
 ///
@@ -54,7 +55,7 @@ pub(crate) struct Log {
     #[arg(short = 'R', long, requires = "path")]
     recursive: bool,
 
-    /// Only changes by this session, 0x……
+    /// Only changes by this session, such as 0x1000a3b2c4d0000
     #[arg(long, value_name = "SESSION", value_parser = text::session)]
     session: Option<SessionId>,
 
@@ -183,6 +184,8 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
+    /// Prints a transaction that opens or closes a session, or has an unknown type. With
+    /// `with_refused`, also prints a failed request. Ignores all other transactions.
     fn print_non_node_txn(&mut self, record: &LogRecord, with_refused: bool) -> Result<(), Failure> {
         match &record.txn {
             Txn::CreateSession(txn) => self.print_with_field(record, "createSession", "timeout", json!(txn.timeout_ms)),

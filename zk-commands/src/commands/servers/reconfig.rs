@@ -17,7 +17,7 @@ A server is written as in the configuration file, server.ID=HOST:PORT:PORT:ROLE;
   zk reconfig --leave 1,2
 
 Servers allow this only with reconfigEnabled=true, and usually only to the super user. Remove a \
-server before you shut it down permanently, and add one when it runs.";
+server before you shut it down permanently, and add a server only once it is running.";
 
 /// Change the members of the ensemble, and print the new configuration
 #[derive(Args, Debug)]

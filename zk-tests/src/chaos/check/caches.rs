@@ -30,7 +30,7 @@ fn final_subtree(final_state: &FinalState, root: &str) -> ZxidsByPath {
     subtree.map(|(path, revision)| (path.clone(), (revision.czxid, revision.mzxid))).collect()
 }
 
-/// Describes each node that differs. In the text, "(created, set)" labels the czxid and mzxid.
+/// Describes each node that differs.
 fn differences(on_server: &ZxidsByPath, in_cache: &ZxidsByPath) -> Vec<String> {
     let paths: BTreeSet<&String> = on_server.keys().chain(in_cache.keys()).collect();
     let mut lines = Vec::new();
@@ -38,7 +38,7 @@ fn differences(on_server: &ZxidsByPath, in_cache: &ZxidsByPath) -> Vec<String> {
         let expected = on_server.get(path);
         let cached = in_cache.get(path);
         if expected != cached {
-            lines.push(format!("{path}: it is {expected:?}, and is shown as {cached:?} (created, set)"));
+            lines.push(format!("{path}: (czxid, mzxid) is {expected:?} on the servers, but {cached:?} in the cache"));
         }
     }
     lines

@@ -1,7 +1,7 @@
 //! Checks that ephemeral nodes exist while their session lives, and are deleted when it ends.
 //!
 //! An acknowledged write proves that its session was alive when the write began. A read proves
-//! nothing, because a server that is cut off from the leader still answers some.
+//! nothing, because a server that is cut off from the leader still answers some reads.
 //!
 //! The evidence is the child lists that clients have read. A client writes before each such read,
 //! so the list reflects every create that was acknowledged before the operation began.
@@ -25,7 +25,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         while let Some(create) = creates.next_if(|create| is_acknowledged_before(create, list.op.start_time)) {
             expected.insert(create.id, create);
         }
-        // A dropped node stays dropped, even if a later read ends sooner. That can skip a
+        // Stop expecting nodes that may have been deleted before this read ended. They are never
+        // added back, although the next read may end earlier than this one. That can skip a
         // comparison, but cannot cause a false violation.
         expected.retain(|_, create| lifetimes.certainly_survives(create, list.end_time));
         check_none_missing(&list, &expected, violations);
@@ -130,15 +131,17 @@ fn check_listed_nodes(
         let Some(create) = history.ops.get(node) else { continue };
         compared += 1;
         if lifetimes.ended_at.get(&create.session).is_some_and(|ended_at| *ended_at < list.op.start_time) {
-            let what = format!("{node} is there, and its session {:#x} was over before", create.session);
+            let what = format!("node {node} was listed after its session {:#x} had ended", create.session);
             violations.push(Violation::new("ephemerals", what, [create, list.op]));
         }
         let delete = lifetimes.deletes.get(node).filter(|delete| is_acknowledged_before(delete, list.op.start_time));
         if let Some(delete) = delete {
-            violations.push(Violation::new("ephemerals", format!("{node} was deleted"), [create, *delete, list.op]));
+            let what = format!("node {node} was listed after its deletion");
+            violations.push(Violation::new("ephemerals", what, [create, *delete, list.op]));
         }
         if create.is_refused() {
-            violations.push(Violation::new("ephemerals", format!("{node} was refused"), [create, list.op]));
+            let what = format!("node {node} was listed, although its create was refused");
+            violations.push(Violation::new("ephemerals", what, [create, list.op]));
         }
     }
     compared
@@ -147,7 +150,7 @@ fn check_listed_nodes(
 fn check_none_missing(list: &ChildList<'_>, expected: &BTreeMap<OpId, &Op>, violations: &mut Vec<Violation>) {
     for (node, create) in expected {
         if !list.nodes.contains(node) {
-            let what = format!("{node} is not there, and its session {:#x} lived on", create.session);
+            let what = format!("node {node} was not listed, although its session {:#x} was alive", create.session);
             violations.push(Violation::new("ephemerals", what, [*create, list.op]));
         }
     }
@@ -158,7 +161,7 @@ fn check_none_left(history: &History, violations: &mut Vec<Violation>) -> usize 
     let Some(final_state) = &history.final_state else { return 0 };
     for name in &final_state.ephemerals {
         let create = history.ops.get(&creator_of(name));
-        violations.push(Violation::new("ephemerals", format!("{name} is left when all sessions are over"), create));
+        violations.push(Violation::new("ephemerals", format!("node {name} has outlived all sessions"), create));
     }
     1
 }

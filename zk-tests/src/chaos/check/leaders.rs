@@ -47,16 +47,18 @@ impl<'a> LeaderTerms<'a> {
     /// Returns when a session was certainly over on the servers, given when its client `reported`
     /// the end. Returns `None` if no leader served for long enough afterwards.
     ///
-    /// A replaced leader expires sessions that its successor still has, and each new leader gives
-    /// all sessions a whole timeout again. So near a change of leader, the end is certain only when
-    /// one leader has served for long enough. That is twice the timeout, because servers round
-    /// expiry up to their next tick.
+    /// Near a change of leader, the report may be premature: a replaced leader can expire a session
+    /// that its successor still has. Each new leader also restarts the timeouts of all sessions.
+    /// The end is then certain only once a single leader has had time to expire the session. That
+    /// time is taken to be two session timeouts, because servers round expiry up to their next
+    /// tick.
     pub(super) fn certain_expiry(&self, reported: Time) -> Option<Time> {
         let max_expiry_delay = 2 * self.history.session_timeout;
         if !self.is_near_leader_change(reported.saturating_sub(max_expiry_delay), reported + max_expiry_delay) {
             return Some(reported);
         }
-        // Find the first leader that still served two timeouts after both its start and the report.
+        // Count from the report or from the start of the term, whichever is later. Use the first
+        // term that lasted until the resulting expiry.
         self.terms.iter().find_map(|term| {
             let expiry = term.first_write_acked.max(reported) + max_expiry_delay;
             (expiry <= term.last_write_began).then_some(expiry)

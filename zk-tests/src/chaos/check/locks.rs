@@ -10,8 +10,7 @@ use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seco
 /// A successful acquisition. Its zxid is the fencing token.
 type Acquisition<'a> = AckedOp<'a, u64>;
 
-/// Runs all checks of locks. Returns the number of acquisitions and writes checked. The messages of
-/// violations identify each holder by its token.
+/// Runs all checks of locks. Returns the number of acquisitions and writes checked.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
@@ -98,13 +97,13 @@ fn check_exclusion(
             continue;
         };
         let overlaps = earlier.until > acquired;
-        // An overlap is allowed in one case: a process that is paused inside `acquire` may return
-        // an already invalid guard after its successor has the lock. `earlier` is then that
-        // successor: it has returned first, but has the greater token.
+        // One kind of overlap is allowed. Suppose that A gets token 1, but is paused inside
+        // `acquire` and loses the lock. B (`earlier`) then acquires it with token 2. A's call
+        // returns while B holds the lock, which is harmless because A's guard is already invalid.
         let has_returned_late = token <= earlier.token && valid_until <= acquired;
         if overlaps && !has_returned_late {
             let what = format!(
-                "{token} has {lock} at {:.4}, and {} was certain of it until {:.4}",
+                "{lock} was acquired with token {token} at {:.4}, but token {} was valid until {:.4}",
                 seconds(acquired),
                 earlier.token,
                 seconds(earlier.until)
@@ -131,7 +130,7 @@ fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
         for (_, revision) in op.revisions_written() {
             guarded.entry(path).or_default().push(Write { op, token: *token, version: revision.version });
             if *lost {
-                let what = format!("{token} was lost, its holder knew, and {path} was written with it");
+                let what = format!("{path} was written with token {token} after its holder knew the lock was lost");
                 violations.push(Violation::new("fencing", what, [op]));
             }
         }
@@ -143,7 +142,8 @@ fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
         for pair in writes.windows(2) {
             let [write, next] = pair else { continue };
             if write.token > next.token {
-                let what = format!("{path} was written with {} after {}", next.token, write.token);
+                let what =
+                    format!("{path} was written with token {} after the greater token {}", next.token, write.token);
                 violations.push(Violation::new("fencing", what, [write.op, next.op]));
             }
         }
@@ -157,7 +157,7 @@ fn check_cleanup(history: &History, violations: &mut Vec<Violation>) {
     for lock in requested_locks(history) {
         let Some(names) = final_state.children.get(lock) else { continue };
         if !names.is_empty() {
-            let what = format!("{names:?} are left at {lock}, and nobody holds it or waits for it");
+            let what = format!("{lock} has no holder or waiter, but still has the nodes {names:?}");
             violations.push(Violation::new("clean-up", what, []));
         }
     }
@@ -177,12 +177,16 @@ fn check_tokens(lock: &str, acquisitions: &[Acquisition<'_>], violations: &mut V
     let mut tokens = BTreeMap::new();
     for &AckedOp { op, zxid: token, .. } in acquisitions {
         if let Some(other) = tokens.insert(token, op) {
-            violations.push(Violation::new("tokens", format!("two hold {lock} by {token}"), [other, op]));
+            violations.push(Violation::new(
+                "tokens",
+                format!("{lock} was acquired twice with token {token}"),
+                [other, op],
+            ));
         }
     }
     for HappensBefore { earlier, later } in happens_before_pairs(acquisitions) {
         if earlier.zxid >= later.zxid {
-            let what = format!("{lock} was asked for after {} had it, and is had by {}", earlier.zxid, later.zxid);
+            let what = format!("the tokens of {lock} did not increase: first {}, then {}", earlier.zxid, later.zxid);
             violations.push(Violation::new("tokens", what, [earlier.op, later.op]));
         }
     }

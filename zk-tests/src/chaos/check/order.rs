@@ -1,8 +1,8 @@
 //! Checks that writes are linearizable.
 //!
 //! A write that was acknowledged before another one began must have the smaller zxid, whichever
-//! clients sent them. No search is needed, because the zxids are the order that a linearizability
-//! checker would have to find. Versions count the writes of one node in the same order.
+//! clients sent them. A general linearizability checker must search for a valid order of the
+//! writes. Here the zxids already give that order, and each node's versions must follow it.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,16 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     let mut by_zxid: BTreeMap<i64, &Op> = BTreeMap::new();
     for &AckedOp { op, zxid, .. } in &writes {
         if let Some(other) = by_zxid.insert(zxid, op) {
-            violations.push(Violation::new("order", format!("two are transaction {zxid:#x}"), [other, op]));
+            violations.push(Violation::new("order", format!("two writes have the zxid {zxid:#x}"), [other, op]));
         }
     }
 
     for HappensBefore { earlier, later } in happens_before_pairs(&writes) {
         if earlier.zxid >= later.zxid {
-            let what = format!("{:#x} began when {:#x} had been acknowledged", later.zxid, earlier.zxid);
+            let what = format!(
+                "a write got zxid {:#x}, although {:#x} was acknowledged before it began",
+                later.zxid, earlier.zxid
+            );
             violations.push(Violation::new("order", what, [earlier.op, later.op]));
         }
     }
@@ -65,7 +68,7 @@ fn check_expected_version(op: &Op, path: &str, version: i32, violations: &mut Ve
     let Call::Set(sets) = &op.call else { return };
     let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
     if expected.is_some_and(|expected| expected.wrapping_add(1) != version) {
-        let what = format!("{path} has version {version} where {expected:?} was expected");
+        let what = format!("a write to {path} required version {expected:?}, but produced version {version}");
         violations.push(Violation::new("compare and set", what, [op]));
     }
 }
@@ -76,7 +79,7 @@ fn check_versions_follow_zxids(path: &str, writes: &mut [Write<'_>], violations:
         let [write, next] = pair else { continue };
         if write.version == next.version || write.zxid >= next.zxid {
             let what = format!(
-                "{path} has version {} by {:#x}, and version {} by {:#x}",
+                "the versions of {path} do not grow with the zxids: version {} at {:#x}, version {} at {:#x}",
                 write.version, write.zxid, next.version, next.zxid
             );
             violations.push(Violation::new("versions", what, [write.op, next.op]));

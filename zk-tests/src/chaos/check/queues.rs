@@ -1,4 +1,4 @@
-//! Checks that each queue item is consumed exactly once.
+//! Checks that each queue item is consumed at most once, and is not lost.
 //!
 //! A plain queue deletes items when a client takes them. It may lose one item for each take whose
 //! outcome is unknown, and delivers none twice. A work queue may deliver an item
@@ -23,6 +23,7 @@ struct QueueHistory<'a> {
     maybe_acked: BTreeSet<OpId>,
     /// The number of takes that may have taken an item, without learning which.
     unknown_takes: usize,
+    /// Set if the history has an `Ack` for this queue, because only work queues have that call.
     is_work_queue: bool,
 }
 
@@ -95,7 +96,7 @@ fn check_deliveries(history: &History, queue: &str, queue_ops: &QueueHistory<'_>
             None => history.final_state.is_some(),
         };
         if was_never_put {
-            let what = format!("item {item} of {queue} was taken, and was never put");
+            let what = format!("item {item} of {queue} was taken, but never put");
             violations.push(Violation::new("queues", what, put.into_iter().chain(ops).copied()));
         }
     }
@@ -119,13 +120,13 @@ fn check_final_items(history: &History, queue: &str, queue_ops: &QueueHistory<'_
     }
     let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.unknown_takes };
     if lost.len() > max_lost {
-        let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());
+        let what = format!("{} items of {queue} are lost, but at most {max_lost} may be", lost.len());
         violations.push(Violation::new("queues", what, lost));
     }
     for (item, count) in remaining {
         if count > 1 || consumed.contains_key(&item) {
             let what = format!(
-                "item {item} of {queue} is in the queue {count} times, and was consumed: {:?}",
+                "item {item} of {queue} is duplicated: it is still queued {count} times, and was consumed by {:?}",
                 consumed.get(&item)
             );
             violations.push(Violation::new("queues", what, queue_ops.puts.get(&item).copied()));

@@ -1,8 +1,8 @@
 //! Checks that the reads of a session are monotonic, and that a read after a sync is current.
 //!
 //! Once a session has seen a transaction, by a write of its own or in any read, every later read
-//! shows at least that state of the whole tree, on whichever server. Other sessions may have seen
-//! more, unless a sync asks the leader first.
+//! shows at least that state of the whole tree, on whichever server. A read may still miss the
+//! writes of other sessions, unless a sync has first made the server catch up with the leader.
 //!
 //! ZooKeeper answers a sync without a quorum (ZOOKEEPER-1675), so a replaced leader that has not
 //! noticed yet may answer with stale state. The check therefore skips reads during faults that
@@ -29,7 +29,7 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
             let Some((&change, &witness)) = changes.range(..=seen_zxid).next_back() else { continue };
             if change > revision.mzxid {
                 let what = format!(
-                    "the session had seen {seen_zxid:#x}, and then reads {path} as of {:#x}, which {change:#x} has changed",
+                    "a session had seen {seen_zxid:#x}, but read {path} at mzxid {:#x}, missing write {change:#x}",
                     revision.mzxid
                 );
                 violations.push(Violation::new("sessions go forward", what, [earlier.op, witness, later.op]));
@@ -58,8 +58,10 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
         let earlier_count = writes.partition_point(|write| write.acked_at < op.start_time);
         let Some(&AckedOp { op: witness, zxid, .. }) = writes[..earlier_count].last() else { continue };
         if zxid > revision.mzxid {
-            let what =
-                format!("{path} is read as of {:#x}, behind a sync, and {zxid:#x} was acknowledged", revision.mzxid);
+            let what = format!(
+                "after a sync, {path} was read at mzxid {:#x}, missing the acknowledged write {zxid:#x}",
+                revision.mzxid
+            );
             violations.push(Violation::new("sync", what, [witness, op]));
         }
     }
@@ -102,7 +104,8 @@ fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<AckedOp<'_>>> 
     by_path
 }
 
-/// Returns the zxids that are known to have changed each node, each with an operation as witness.
+/// Returns the zxids that are known to have changed each node, each with a *witness*: an operation
+/// that wrote or read that change.
 fn known_changes(history: &History) -> BTreeMap<&str, BTreeMap<i64, &Op>> {
     let mut known_changes: BTreeMap<&str, BTreeMap<i64, &Op>> = BTreeMap::new();
     for op in history.ops.values() {

@@ -48,14 +48,14 @@ fn check_sequence_numbers(creates: &[Create<'_>], violations: &mut Vec<Violation
         };
         if id != op.id {
             // The name has the id of a different operation, so this one got the wrong reply.
-            violations.push(Violation::new("numbers", format!("{path} is another's"), [op]));
+            violations.push(Violation::new("numbers", format!("{path} belongs to another create"), [op]));
         }
         by_parent.entry(parent).or_default().insert(*czxid, CreatedNode { op, number });
     }
     for siblings in by_parent.values() {
         for (node, next) in siblings.values().zip(siblings.values().skip(1)) {
             if node.number >= next.number {
-                let what = format!("number {} was made before number {}", node.number, next.number);
+                let what = format!("sequence numbers did not increase: first {}, then {}", node.number, next.number);
                 violations.push(Violation::new("numbers", what, [node.op, next.op]));
             }
         }
@@ -91,22 +91,24 @@ fn check_final_nodes(history: &History, creates: &[Create<'_>], violations: &mut
 fn outcome_mismatch(create: &Op, existing: Option<&BTreeSet<&str>>) -> Option<&'static str> {
     let is_acknowledged = create.returned().is_some();
     let Some(names) = existing else {
-        return is_acknowledged.then_some("it was acknowledged, and is not there");
+        return is_acknowledged.then_some("the create was acknowledged, but its node is missing");
     };
     if !is_acknowledged && create.is_refused() {
-        return Some("it was reported as refused, and exists");
+        return Some("the create was refused, but its node exists");
     }
     if names.len() > 1 {
-        return Some("it is there more than once");
+        return Some("the create has left several nodes");
     }
     let name = names.first()?;
     match create.returned() {
-        Some(Returned::Created { path, .. }) if !path.ends_with(name) => Some("it is there with another number"),
+        Some(Returned::Created { path, .. }) if !path.ends_with(name) => {
+            Some("the node's number differs from the one in the reply")
+        }
         _ => None,
     }
 }
 
-/// Returns the operation and the sequence number in a name.
+/// Parses the name `<operation id>-<sequence number>` at the end of `path`.
 fn parse(path: &str) -> Option<(OpId, u64)> {
     let name = path.rsplit('/').next()?;
     let (id, number) = name.split_once('-')?;

@@ -84,13 +84,13 @@ fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> u
 fn check_no_write_lost(path: &str, last: NodeRevision, acked: &WritesByVersion<'_>, violations: &mut Vec<Violation>) {
     if let Some((&version, &op)) = acked.last_key_value() {
         if version > last.version {
-            let what = format!("{path} has version {} in the end, and {version} was acknowledged", last.version);
+            let what = format!("{path} ends at version {}, but version {version} was acknowledged", last.version);
             violations.push(Violation::new("lost", what, [op]));
         }
     }
     let Some(&last_writer) = acked.get(&last.version) else { return };
     if last_writer.id != last.value {
-        let what = format!("{path} ends with the data of op {}", last.value);
+        let what = format!("{path} ends with the data of op {}, but another op wrote that version", last.value);
         violations.push(Violation::new("lost", what, [last_writer]));
     }
 }
@@ -107,7 +107,8 @@ fn check_no_extra_write(
     let applied = usize::try_from(final_version).unwrap_or(0);
     if applied > acked.len() + unknown_writes {
         let what = format!(
-            "{path} was set {final_version} times: {} were acknowledged, and {unknown_writes} are in doubt",
+            "{path} was set {final_version} times, but has only {} acknowledged writes \
+             and {unknown_writes} with an unknown outcome",
             acked.len()
         );
         violations.push(Violation::new("once", what, acked.last_key_value().map(|(_, op)| *op)));
@@ -123,11 +124,12 @@ fn check_against_writer(
     violations: &mut Vec<Violation>,
 ) {
     let Some(writer) = history.ops.get(&revision.value) else {
-        // Before the end of a run, reports of one process may arrive before those of another.
+        // The initial data (0) has no writer. In an unfinished history, the writer's record may not
+        // have arrived yet, because each client process reports separately.
         if revision.value != 0 && history.final_state.is_some() {
             violations.push(Violation::new(
                 "written by nobody",
-                format!("{path} contains op {}", revision.value),
+                format!("{path} has the data of op {}, which is not in the history", revision.value),
                 [op],
             ));
         }
@@ -138,14 +140,13 @@ fn check_against_writer(
     let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
     let what = if !written_paths(&writer.call).contains(&path) {
         // The data belongs to a different node, so `op` got the reply to another request.
-        "another's reply: it was not written there"
+        "the data was written to a different node"
     } else if writer.is_refused() {
-        "it was reported as refused"
+        "the data is from a write that was refused"
     } else if writer.start_time > end {
-        "it was not written yet"
+        "the data was seen before its write began"
     } else if acked_writes.any(|(_, acked)| acked != revision) {
-        // The writer's own reply showed a different revision for the same data.
-        "it was reported in another state"
+        "the writer's own reply showed a different revision for this data"
     } else {
         return;
     };

@@ -1,4 +1,4 @@
-//! Checks that watches report every change, and before any reply that shows it.
+//! Checks that watches report every change, and do so before any reply shows that change.
 //!
 //! If two reads of a node show versions 4 and 7, a persistent watch must have reported at most 3
 //! changes when the second read began, and at least 3 when it ended. Clients record no observation
@@ -25,13 +25,14 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                 compared += 1;
                 let changes = second_version.wrapping_sub(*first_version);
                 if *events_after_read < changes {
-                    let what =
-                        format!("{path} has changed {changes} times, and the watch has reported {events_after_read}");
+                    let what = format!(
+                        "missing events: {path} changed {changes} times, but the watch reported {events_after_read}"
+                    );
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
                 if *events_before_read > changes {
                     let what = format!(
-                        "{path} has changed {changes} times, and the watch had reported {events_before_read} before"
+                        "extra events: {path} changed {changes} times, but the watch had reported {events_before_read}"
                     );
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
@@ -39,8 +40,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             Observation::OneShotWatch { path, zxids_when_set, zxids_when_read, fired, watch_kind, .. } => {
                 compared += 1;
                 if !fired && zxids_when_set != zxids_when_read {
-                    let what =
-                        format!("{path} has changed since a watch was left on its {watch_kind}, which is silent");
+                    let what = format!("{path} has changed, but its one-shot {watch_kind} watch has not fired");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }

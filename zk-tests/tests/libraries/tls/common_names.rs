@@ -65,7 +65,7 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
 }
 
 #[test]
-fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
+fn the_last_common_name_is_used_unless_there_is_a_dns_or_ip_alternative_name() {
     let attempt = |host, name| connect(host, trusting_fixture_root().accept_common_name(), server(&[name]));
 
     // CN=other, with the alternative name DNS:zk1.
@@ -92,7 +92,7 @@ fn a_common_name_does_not_evade_name_constraints() {
         attempt(&["server-of-constrained-intermediate.pem", "constrained-intermediate.pem"]),
         "name constraints",
     );
-    assert_eq!(attempt(&["server-with-two-names.pem"]), Ok(()), "another root has none");
+    assert_eq!(attempt(&["server-with-two-names.pem"]), Ok(()), "an unconstrained root must still work");
 }
 
 #[test]

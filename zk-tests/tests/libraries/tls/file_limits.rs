@@ -111,7 +111,7 @@ fn a_silent_pipe_times_out_and_an_empty_pipe_is_an_error() {
 }
 
 #[test]
-fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
+fn a_pipe_is_read_once_by_build_and_never_blocks_a_connection() {
     for FileOption { configure, contents, .. } in connectable_options() {
         let file = TempFile::new("pipe", &contents);
         let from_file = configure(&file.path).build().unwrap();
@@ -121,8 +121,9 @@ fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
             configure(&file.path).pipe_timeout(Duration::from_secs(600)).build().unwrap()
         });
 
-        // `from_pipe` never reads the path again. `from_file` finds a pipe in place of its
-        // file, and counts a reload failure instead of blocking.
+        // Each connection reloads changed files. `from_pipe` never reads the path again.
+        // `from_file` finds a pipe in place of its file, and counts a reload failure instead of
+        // blocking.
         for (tls, failures) in [(from_pipe, 0), (from_file, 1)] {
             assert_eq!(connect_with("zk1", &tls, mutual_tls_server()), Ok(()));
             assert_eq!(tls.reload_failures(), failures);

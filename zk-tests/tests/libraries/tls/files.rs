@@ -76,7 +76,7 @@ fn changed_roots_are_read_again_and_incomplete_ones_are_ignored() {
     assert!(trusts(&old) && !trusts(&new));
 
     roots.write(&new.pem()[..100]);
-    assert!(trusts(&old), "the last good one stays in force");
+    assert!(trusts(&old), "a truncated file must leave the old root in use");
 
     roots.write(new.pem());
     assert!(trusts(&new) && !trusts(&old));
@@ -117,7 +117,7 @@ fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
 }
 
 #[test]
-fn a_password_file_is_read_as_editors_save_it() {
+fn a_password_file_may_be_utf_16_and_have_a_byte_order_mark_or_final_newline() {
     let connect_with_password_file = |contents: &[u8]| {
         let file = TempFile::new("edited", contents);
         let of_store = trusting_fixture_root().identity_store(fixture_store("keytool.jks").password_file(&file.path));

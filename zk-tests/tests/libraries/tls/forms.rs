@@ -36,13 +36,13 @@ pub(crate) fn pem_variants(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("UTF-16BE", utf_16(u16::to_be_bytes, &marked)),
         ("UTF-16LE without a mark", utf_16(u16::to_le_bytes, pem)),
         ("UTF-16BE without a mark", utf_16(u16::to_be_bytes, pem)),
-        ("line breaks written out", pem.replace('\n', "\\n").into()),
-        ("line breaks written out twice", pem.replace('\n', "\\\\r\\\\n").into()),
+        ("escaped line breaks", pem.replace('\n', "\\n").into()),
+        ("doubly escaped line breaks", pem.replace('\n', "\\\\r\\\\n").into()),
         ("line breaks lost", pem.replace('\n', "").into()),
         ("blanks for line breaks", pem.replace('\n', " ").into()),
         ("no blanks at all", pem.replace([' ', '\n'], "").into()),
         ("indented and quoted", format!("\"{}\"", pem.replace('\n', "\n    ")).into()),
-        ("no-break spaces behind lines", pem.replace('\n', "\u{a0}\n").into()),
+        ("no-break spaces at line ends", pem.replace('\n', "\u{a0}\n").into()),
         ("blanks around", format!("\n\n \t{pem}\n\n").into()),
         ("a comment", format!("subject=CN = Größe\nBag Attributes: <None>\n{pem}").into()),
     ]
@@ -64,7 +64,7 @@ fn certificates_and_keys_are_read_in_every_common_form() {
 }
 
 #[test]
-fn a_text_is_accepted_instead_of_the_name_of_a_file() {
+fn pem_text_is_accepted_in_place_of_a_file_name() {
     let authority = Authority::new("an authority");
     let server = authority.issue(["zk1"]);
     let client = authority.issue(["a client"]);
@@ -90,7 +90,7 @@ fn the_matching_certificate_and_key_are_found_among_several() {
 }
 
 #[test]
-fn the_error_of_an_unusable_text_names_the_cause() {
+fn the_error_for_unusable_pem_names_the_cause() {
     let authority = Authority::new("an authority");
     let client = authority.issue(["a client"]);
     let with_key = |key: &[u8]| build_error(Tls::builder().roots(authority.pem()).identity(&client.certificates, key));
@@ -188,8 +188,8 @@ fn no_error_shows_a_private_key() {
         ("certificates", &|text| trusting().identity(text, &client.key)),
         ("key", &|text| trusting().identity(&client.certificates, text)),
         ("revocations", &|text| trusting().revocations(text)),
-        ("name of a key", &|text| trusting().identity_files(&client.certificates, as_file_name(text))),
-        ("name of a certificate", &|text| trusting().identity_files(as_file_name(text), &client.key)),
+        ("key file name", &|text| trusting().identity_files(&client.certificates, as_file_name(text))),
+        ("certificate file name", &|text| trusting().identity_files(as_file_name(text), &client.key)),
     ];
 
     let mut refused = 0;
@@ -208,5 +208,5 @@ fn no_error_shows_a_private_key() {
         }
     }
     // The search proves something only if many of the inputs caused an error.
-    assert!(refused > 300, "{refused}");
+    assert!(refused > 300, "only {refused} inputs were refused");
 }

@@ -1,4 +1,4 @@
-//! Certificates, stores and revocation lists as the authorities of Java services issue them.
+//! Certificates, key stores and revocation lists (CRLs) of the kinds that Java deployments use.
 //!
 //! `zk-proto/tests/data/stores/make` generates the named files. "Version 1" is X.509 v1, which has
 //! no extensions. A certificate is *pinned* if the client trusts it directly, although it is no CA.
@@ -51,8 +51,9 @@ fn server_of_signer() -> ServerProtocol {
 
 #[test]
 fn only_an_authority_or_a_root_of_version_1_may_sign() {
-    // Three certificates for the key that has signed the server's. Only the first counts as a CA.
-    // The other two are merely pinned, so the client does not trust what they have signed.
+    // All three certificates have the key that signed the server's certificate. Only the first
+    // counts as a CA, because a version 1 root needs no CA flag. The other two are merely pinned,
+    // so the client does not trust what they have signed.
     let [version_1, not_a_ca, without_basic_constraints] = pem_objects("signers.pem").try_into().unwrap();
 
     assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
@@ -85,6 +86,8 @@ fn the_newest_crl_of_each_scope_counts() {
     assert!(!is_revoked_by(&older_empty, &newer_empty));
 }
 
+/// Two CAs have the same name but different keys. webpki uses the first CRL with the issuer's name,
+/// so the client must recover if that CRL belongs to the wrong key.
 #[test]
 fn each_key_of_an_authority_has_its_own_crl() {
     let keys = [Authority::new("one name"), Authority::new("one name")];
@@ -92,9 +95,9 @@ fn each_key_of_an_authority_has_its_own_crl() {
 
     for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
         let [good, revoked, of_other_key] = [own, own, other].map(|key| key.issue(["zk1"]));
-        // webpki uses the first CRL with the issuer's name, and the client must recover if that is
-        // the wrong key's. Give the wrong CRL two entries: of two equally new CRLs, the longer
-        // sorts first. One entry is `good`, which the other key has no power to revoke.
+        // The CRL of `other` gets two entries so that webpki sees it first: of two equally new
+        // CRLs, the longer sorts first. It lists `good`, which must have no effect, because `own`
+        // has issued that certificate.
         let with_other_crl = || roots().revocations(other.revoke([&of_other_key, &good]));
         let with_both_crls = || with_other_crl().revocations(own.revoke([&revoked]));
 
@@ -153,7 +156,8 @@ fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
 #[test]
 fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
     // The store has several intermediate CA certificates with one name. Only one of them is both
-    // unexpired and for the key that signed the client's. The server would refuse any other.
+    // unexpired and for the key that signed the client's certificate. The server would refuse any
+    // other.
     let options = trusting_second_root().identity_store(fixture_store("rekeyed-issuer.p12"));
 
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));

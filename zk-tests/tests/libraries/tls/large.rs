@@ -46,9 +46,9 @@ fn a_large_message_is_encrypted_as_the_transport_takes_it() {
     let link = pair.link();
     let rest = measure(|| while pair.tls_session.poll_transmit(link, pair.now).is_some() {});
     // rustls allocates each record once, which accounts for 900 kB. A second copy would not fit.
-    assert!(rest.bytes_total < 1_000_000, "{} bytes for all others", rest.bytes_total);
+    assert!(rest.bytes_total < 1_000_000, "{} bytes for the remaining transmits", rest.bytes_total);
     // The request was allocated before this measurement, and is freed once it is sent.
-    assert!(rest.bytes_current < 0, "the memory for it is not given back");
+    assert!(rest.bytes_current < 0, "the request's memory was not freed");
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
     });
 
     // Memory use stays level: keeping even one more reply would add 900 kB.
-    assert!(further_reads.bytes_current.abs() < 10_000, "ten more leave {} bytes", further_reads.bytes_current);
+    assert!(further_reads.bytes_current.abs() < 10_000, "ten reads retained {} bytes", further_reads.bytes_current);
     // Two buffers are freed: that of the last reply, and the one reserved for the next reply.
-    assert!(idle_period.bytes_current <= -2 * 900_000, "{} bytes are given back", -idle_period.bytes_current);
+    assert!(idle_period.bytes_current <= -2 * 900_000, "only {} bytes were freed", -idle_period.bytes_current);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn small_requests_are_sent_in_one_transmit() {
 }
 
 #[test]
-fn keys_are_changed_amid_a_large_request() {
+fn a_large_request_survives_tls_key_updates() {
     let mut pair = connected();
     // The write takes about 14 transmits of 64 KiB. At one transmit a step, it is still incomplete
     // after the ten steps below, so all five key changes happen in the middle of it.
@@ -118,7 +118,7 @@ fn a_partly_sent_message_is_lost_with_its_link() {
     pair.tls_session.poll_transmit(pair.link(), pair.now).expect("the first transmit");
     pair.submit_read(2);
     pair.tls_session.handle_disconnected(pair.link(), pair.now);
-    pair.now = pair.tls_session.poll_timeout().expect("it dials again");
+    pair.now = pair.tls_session.poll_timeout().expect("a reconnect is scheduled");
     pair.run();
 
     // Nothing of the first link is sent on the second one.
@@ -130,7 +130,7 @@ fn a_partly_sent_message_is_lost_with_its_link() {
 }
 
 #[test]
-fn a_length_that_is_merely_claimed_reserves_little() {
+fn a_large_length_prefix_allocates_little_before_the_data_arrives() {
     let mut pair = connected();
     // A frame that announces 3 MiB, of which only ten bytes arrive.
     let claim = [&(3_u32 << 20).to_be_bytes()[..], &[0; 10]].concat();
@@ -141,5 +141,5 @@ fn a_length_that_is_merely_claimed_reserves_little() {
     });
 
     // The session reserves only 64 KiB for now. The rest of the limit is a margin.
-    assert!(claimed.bytes_max < 200 << 10, "{} bytes for a claim", claimed.bytes_max);
+    assert!(claimed.bytes_max < 200 << 10, "{} bytes were allocated", claimed.bytes_max);
 }

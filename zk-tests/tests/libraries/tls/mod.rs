@@ -81,7 +81,7 @@ fn an_ip_address_is_verified_against_the_certificate() {
 }
 
 #[test]
-fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
+fn the_client_sends_an_alert_to_an_untrusted_server_and_disconnects() {
     struct Case<'a> {
         tls: Tls,
         identity: &'a Identity,
@@ -109,7 +109,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
 
         assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure:?} lacks {expected:?}");
         // `failure` is the TLS layer's error. The session inside must also emit `LinkFailed`.
-        assert!(pair.reported_failures > 0, "a bare session reports it too");
+        assert!(pair.reported_failures > 0, "the session did not emit `LinkFailed`");
         let alert = pair.server_error.expect("the server gets an alert");
         assert!(alert.contains("alert"), "{alert}");
     }
@@ -149,7 +149,7 @@ fn issuer_expiry_and_revocation_are_checked_without_hostname_verification() {
 }
 
 #[test]
-fn another_server_name_can_be_expected() {
+fn an_explicit_server_name_is_verified_instead_of_the_host() {
     let (authority, identity) = authority_and_server_identity(["ensemble.example.com", "x"]);
     let tls = trusting(&authority).server_name("ensemble.example.com").unwrap();
 
@@ -177,7 +177,7 @@ fn the_error_shows_whether_the_server_uses_tls() {
 }
 
 #[test]
-fn an_alert_or_http_is_named_although_the_connection_is_closed_right_after_it() {
+fn the_error_names_an_alert_or_http_response_even_if_the_connection_then_closes() {
     let (authority, _) = authority_and_server_identity(["zk1", "zk2"]);
     // An alert record (21) with two bytes of body: fatal (2), unknown_ca (48).
     let unknown_ca_alert = [21, 3, 3, 0, 2, 2, 48];
@@ -194,7 +194,7 @@ fn an_alert_or_http_is_named_although_the_connection_is_closed_right_after_it() 
 }
 
 #[test]
-fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
+fn the_client_abandons_a_server_that_is_silent_in_the_handshake() {
     let (authority, _) = authority_and_server_identity(["zk1", "zk2"]);
     let mut pair = SessionAndServer::new("zk1:2281,zk2:2281", Some(trusting(&authority)), silent_server());
     pair.run();
@@ -202,7 +202,7 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     // up.
     let first_link = pair.tls_session.wants();
 
-    let due = pair.tls_session.poll_timeout().expect("it does not wait for ever");
+    let due = pair.tls_session.poll_timeout().expect("the handshake has a deadline");
     pair.now = due;
     pair.run();
 
@@ -213,7 +213,7 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
 }
 
 #[test]
-fn tampered_data_loses_the_link() {
+fn tampered_data_fails_the_link() {
     let mut pair = connected();
 
     pair.submit_and_tamper(1, |bytes| {
@@ -263,7 +263,7 @@ fn an_idle_link_does_not_enlarge_the_input_buffer() {
     (0..500).for_each(|number| pair.submit_read(number));
     pair.run();
 
-    // The machine must leave the caller's empty buffer as it is, not swap in a larger one of its
+    // `handle_input` must leave the caller's empty buffer as it is, not swap in a larger one of its
     // own.
     let mut input = BytesMut::with_capacity(4096);
     let before = input.capacity();

@@ -36,8 +36,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Returns a server that presents an identity, and requires a client certificate if an authority
-/// for that is given.
+/// Returns a server that presents an identity, and requires a client certificate issued by
+/// `clients` if that is given.
 pub(crate) fn tls_server(identity: &Identity, clients: Option<&Authority>) -> ServerProtocol {
     tls_server_from_pem(
         identity.certificates.as_bytes(),
@@ -103,7 +103,7 @@ pub(crate) struct SessionAndServer {
     /// Bytes that have arrived at the client, and that it has not consumed yet.
     input: BytesMut,
     pub(crate) now: Instant,
-    /// The size of the chunks in which bytes are delivered.
+    /// The most bytes that one `step` delivers to the client.
     pub(crate) chunk_size: usize,
     /// The server's error, if TLS failed there.
     pub(crate) server_error: Option<String>,
@@ -129,9 +129,10 @@ const PATH: &str = "/zookeeper/quota";
 
 impl SessionAndServer {
     pub(crate) fn new(servers: &str, tls: Option<Tls>, protocol: ServerProtocol) -> Self {
+        const SESSION_SEED: [u8; 32] = [7; 32];
         let config = Config::from(servers.parse::<ConnectString>().unwrap());
         Self {
-            tls_session: Secured::new(Session::new(config, [7; 32]), tls),
+            tls_session: Secured::new(Session::new(config, SESSION_SEED), tls),
             protocol,
             server: Server::new(Options::default(), 1),
             server_end: None,
@@ -162,7 +163,7 @@ impl SessionAndServer {
     }
 
     pub(crate) fn link(&self) -> LinkId {
-        self.server_end.as_ref().expect("it is connected").link
+        self.server_end.as_ref().expect("a link is open").link
     }
 
     /// Sends bytes from the server without a request.

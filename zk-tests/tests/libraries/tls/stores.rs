@@ -1,5 +1,5 @@
-//! Key stores and encrypted keys, as `keytool` and `openssl` write them, and with edits that
-//! they do not make.
+//! Key stores and encrypted keys, as `keytool` and `openssl` write them. Some tests edit a store to
+//! get input that these tools never produce.
 //!
 //! `zk-proto/tests/data/stores/make` generates the named files. `fixture_store` uses `PASSWORD`.
 
@@ -103,7 +103,7 @@ fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
 }
 
 #[test]
-fn the_chain_of_a_key_is_not_trusted() {
+fn the_certificate_chain_of_a_key_entry_does_not_count_as_trusted_roots() {
     for name in ["keytool.jks", "keytool-key-password.jks", "keytool-sha512.p12", "openssl-with-root.p12"] {
         assert_fails(connect_with_trust_store(fixture_store(name)), "it contains no trusted certificate");
     }
@@ -161,7 +161,7 @@ fn a_pem_store_with_an_encrypted_key_is_read_in_every_common_form() {
 }
 
 #[test]
-fn a_wrong_password_is_named_as_such() {
+fn a_wrong_password_fails_with_the_wrong_password_error() {
     let stores = ["keytool.jks", "keytool-sha512.p12", "openssl-no-mac.p12", "openssl-legacy-no-mac.p12"];
     let stores = stores.map(|name| trusting_fixture_root().identity_store(fixture_store(name).password("wrong")));
     let trust_stores =
@@ -247,7 +247,7 @@ fn a_truncated_store_is_not_blamed_on_its_password() {
 /// before it reached the code under test.
 const STORE_WITHOUT_MAC: &str = "openssl-no-mac.p12";
 
-/// Connects with the store, with `new` in place of each DER value that begins with `start`.
+/// Edits `STORE_WITHOUT_MAC` with [`replace_der_values`], and connects with the result.
 fn connect_with_edited_store(start: &[u8], new: &[u8]) -> Result<(), String> {
     let edited = replace_der_values(&read_fixture(STORE_WITHOUT_MAC), start, new).unwrap();
     assert_ne!(edited, read_fixture(STORE_WITHOUT_MAC));
@@ -277,7 +277,7 @@ fn encode(tag: Tag, contents: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
+fn the_hash_identifier_of_pbkdf2_may_omit_its_null_parameter() {
     // The OID 1.2.840.113549.2.`last` in DER: 9 is HMAC-SHA-256, and 12 is HMAC-SHA-512/224.
     let hmac = |last: u8| [b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x02", &[last][..]].concat();
     let sha_256 = encode(Tag::Sequence, &[hmac(9), encode(Tag::Null, &[])].concat());
@@ -327,7 +327,7 @@ fn a_huge_length_field_at_any_offset_allocates_little() {
 
             let built = measure(|| drop(options.build()));
 
-            assert!(built.bytes_max < 1 << 20, "{name}: {} bytes for a claim at {at}", built.bytes_max);
+            assert!(built.bytes_max < 1 << 20, "{name}: {} bytes allocated with the edit at {at}", built.bytes_max);
         }
     }
 }

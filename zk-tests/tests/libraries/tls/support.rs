@@ -22,11 +22,12 @@ mod stores;
 
 pub(crate) const PASSWORD: &str = "swordfish-and-chips";
 
-/// A folder with all the files.
+/// A folder to which all fixtures in `FILES` are written on first use.
 static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("stores");
     fs::create_dir_all(&folder).unwrap();
-    // Other processes may read or write the same files meanwhile, so each appears by a rename.
+    // Other test processes may use this folder concurrently. Write each file under a temporary name
+    // and then rename it, so that they never see a partial file.
     let draft = folder.join(process::id().to_string());
     for (name, contents) in FILES.iter() {
         if !fs::read(folder.join(name)).is_ok_and(|found| found == *contents) {
@@ -53,7 +54,7 @@ pub(crate) fn trusting_fixture_root() -> TlsBuilder {
     Tls::builder().roots_file(fixture_path("root.pem"))
 }
 
-/// Returns the server `zk1`, which requires a client certificate that leads to the root.
+/// Returns the server `zk1`, which requires a client certificate that chains to `root.pem`.
 pub(crate) fn mutual_tls_server() -> ServerProtocol {
     tls_server_from_pem(&read_fixture("server.pem"), &read_fixture("server.key"), Some(read_fixture("root.pem")))
 }

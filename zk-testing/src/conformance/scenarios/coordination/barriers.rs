@@ -102,8 +102,8 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
         leaving.push(context.spawn(async move { inside.leave().await.unwrap() }));
     }
     with_timeout(async {
-        // There were four children: three members and `ready`. Waits for only one deletion, because
-        // the other leaving member may have the lowest node, which stays until the end.
+        // There were four children: three members and `ready`. Two members are leaving, but only
+        // one deletion is certain: a member whose node sorts lowest waits for all others first.
         while client.get_children("/rooms/three").await.unwrap().0.len() > 3 {}
     })
     .await;

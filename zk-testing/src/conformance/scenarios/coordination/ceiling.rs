@@ -73,7 +73,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
     let fourth_after_overflowed = async {
         // A round trip gives the waiter time to acquire the lock, if it wrongly could.
         with_timeout(client.sync("/")).await.unwrap();
-        assert!(!fourth.is_finished(), "another waiter is ahead of it");
+        assert!(!fourth.is_finished(), "the fourth waiter overtook the third");
         client.delete(overflowed).await.unwrap();
         fourth.await
     };
@@ -99,7 +99,7 @@ async fn hand_over(guard: LockGuard, next: impl Future<Output = LockGuard>) -> L
     with_timeout(guard.release()).await.unwrap();
     let next_guard = with_timeout(next).await;
     assert_eq!(next_guard.remaining_sequence(), 0);
-    assert!(next_guard.fencing_token() > token, "{} in order", next_guard.path());
+    assert!(next_guard.fencing_token() > token, "{} acquired the lock out of order", next_guard.path());
     next_guard
 }
 
@@ -125,14 +125,15 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     with_timeout(reader.release()).await.unwrap();
     // A round trip gives the writer time to acquire the lock, if it wrongly could.
     with_timeout(client.sync("/")).await.unwrap();
-    assert!(!writing.is_finished(), "a reader is ahead of it");
+    assert!(!writing.is_finished(), "the writer acquired the lock while `downgraded` held it");
 
     with_timeout(downgraded.release()).await.unwrap();
     with_timeout(with_timeout(writing).await.release()).await.unwrap();
 }
 
-/// Once the counter is exhausted, all items get the same number. The default layout still gives
-/// them distinct names. With `QueueLayout::Simple`, the second item's name collides with the first.
+/// Once the counter is exhausted, all items get the same number. The default layout still works,
+/// because it gives each item a distinct name of its own. With `QueueLayout::Simple`, the second
+/// item's name collides with the first.
 pub async fn only_a_queue_with_its_own_names_works_without_numbers(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     create_with_numbers_left(&server, &client, "/ceiling", 0).await;

@@ -261,7 +261,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let serve_term_with_epoch = async |expected: u64| {
         let term = wait_for_term(&candidate).await;
         for _ in 0..2 {
-            assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
+            assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "one epoch per term");
         }
         // Ends the term. The only candidate re-enters with a new node, and wins the next term.
         candidate.relinquish(&term);
@@ -271,13 +271,14 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     serve_term_with_epoch(2).await;
     let ended = serve_term_with_epoch(3).await;
 
-    // Once its node is deleted, a term can read its epoch, but not obtain a new one.
+    // Waits until the leader's node of `ended` is deleted. `epoch` then still returns the number
+    // that this term got from `/epochs/one`, but cannot increment another counter.
     while latch.participants().await.unwrap().iter().any(|other| other.path == ended.path()) {}
     let late = with_timeout(candidate.epoch(&ended, "/epochs/one")).await;
     assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
     let refused = with_timeout(candidate.epoch(&ended, "/epochs/two")).await.unwrap_err();
     assert!(matches!(&refused, EpochError::Client(error) if error.code() == Some(ErrorCode::NoNode)), "{refused}");
-    // The node contains "<epoch> <fencing token>".
+    // The counter node contains "<epoch> <fencing token>".
     let data = client.get_data("/epochs/one").await.unwrap().0;
     assert!(data.starts_with(b"3 "), "{data:?}");
 

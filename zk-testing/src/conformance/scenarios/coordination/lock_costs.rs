@@ -31,7 +31,7 @@ const CONTENDERS: usize = 100;
 /// How many hand-overs are measured before the queue is shortened.
 const LONG_QUEUE_HANDOVERS: usize = 20;
 
-/// How many waiters remain then.
+/// How many waiters remain once the queue is shortened.
 const SHORT_QUEUE_LEN: usize = 20;
 
 /// Three contenders watch the deleted node: the former holder itself, and the next two waiters.
@@ -88,8 +88,8 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     assert_constant_cost(&costs);
 }
 
-/// Queues the waiters one by one, taking the clients in turn. So contenders that watch the same
-/// node are in different sessions; within one session they would share a watch.
+/// Queues the waiters one by one, assigning clients round-robin. This puts contenders that watch
+/// the same node in different sessions. In one session, they would share a single watch.
 async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
     let mut waiters: Vec<Waiter> = Vec::new();
     for number in 1..CONTENDERS {
@@ -145,11 +145,11 @@ async fn next_holder(waiters: &mut Vec<Waiter>) -> LockGuard {
     with_timeout(acquired).await
 }
 
-/// Waits until every contender has set its watches, which are its last requests.
+/// Waits until every contender has set its watches. Those are the last requests of a hand-over.
 async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiters: &mut [Waiter]) {
     let began = Instant::now();
     loop {
-        assert!(began.elapsed() < Duration::from_secs(120), "other nodes are watched: {:?}", watched_nodes(server));
+        assert!(began.elapsed() < Duration::from_secs(120), "unexpected set of watches: {:?}", watched_nodes(server));
         for client in clients {
             with_timeout(client.sync("/")).await.unwrap();
         }
@@ -165,7 +165,7 @@ async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiters: 
 async fn poll_waiters(waiters: &mut [Waiter]) {
     poll_fn(|cx| {
         for waiter in waiters.iter_mut() {
-            assert!(waiter.as_mut().poll(cx).is_pending(), "two hold the lock");
+            assert!(waiter.as_mut().poll(cx).is_pending(), "a waiter finished while the lock was held");
         }
         Poll::Ready(())
     })

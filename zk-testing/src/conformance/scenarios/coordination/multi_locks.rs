@@ -45,13 +45,13 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     // While only `/locks/b` is taken, a failed attempt on both must release `/locks/a` again.
     let guard = with_timeout(lock(&one, "/locks/b").acquire()).await.unwrap();
     assert!(with_timeout(others.try_acquire()).await.unwrap().is_none());
-    assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was released");
+    assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "`/locks/a` must be released");
     assert!(with_timeout(others.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
     // After a timeout, the nodes are deleted in the background.
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 1).await;
     with_timeout(guard.release()).await.unwrap();
-    drop(with_timeout(others.try_acquire()).await.unwrap().expect("no client holds any"));
+    drop(with_timeout(others.try_acquire()).await.unwrap().expect("both locks are free"));
     wait_for_contenders(&lock(&one, "/locks/a"), 0).await;
     wait_for_contenders(&lock(&one, "/locks/b"), 0).await;
 }

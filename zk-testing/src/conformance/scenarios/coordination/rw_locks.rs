@@ -31,11 +31,8 @@ pub async fn many_readers_or_one_writer_hold_the_lock(context: TestContext) {
 
         // The guard from `try_read` was dropped. `write` waits until its node has been deleted.
         let writer = with_timeout(lock.write()).await.unwrap();
-        assert!(
-            with_timeout(other.try_read()).await.unwrap().is_none(),
-            "a lock of another client does not admit a reader"
-        );
-        assert!(with_timeout(lock.try_read()).await.unwrap().is_none(), "it is not reentrant");
+        assert!(with_timeout(other.try_read()).await.unwrap().is_none(), "a writer must exclude readers");
+        assert!(with_timeout(lock.try_read()).await.unwrap().is_none(), "the lock is not reentrant");
         assert!(with_timeout(other.try_write()).await.unwrap().is_none());
         assert!(with_timeout(other.read_timeout(Duration::from_millis(20))).await.unwrap().is_none());
         assert!(with_timeout(other.write_timeout(Duration::from_millis(20))).await.unwrap().is_none());
@@ -53,7 +50,10 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
     let for_readers = [lock.clone(), lock.clone()];
     let writing = context.spawn(async move { for_writer.write().await.unwrap() });
     wait_for_contenders(&lock, 2).await;
-    assert!(with_timeout(lock.try_read()).await.unwrap().is_none(), "a waiting writer would starve");
+    assert!(
+        with_timeout(lock.try_read()).await.unwrap().is_none(),
+        "a new reader must not overtake the waiting writer"
+    );
     let reading = for_readers.map(|lock| context.spawn(async move { lock.read().await.unwrap() }));
     wait_for_contenders(&lock, 4).await;
 
@@ -70,7 +70,7 @@ pub async fn a_reader_behind_a_waiting_writer_waits_for_it(context: TestContext)
     for read_task in reading {
         both.push(with_timeout(read_task).await);
     }
-    assert!(both.iter().all(|reader| reader.fencing_token() > token), "both at once");
+    assert!(both.iter().all(|reader| reader.fencing_token() > token), "the readers' tokens must exceed the writer's");
 }
 
 /// `downgrade` turns a write lock into a read lock. If it released the lock and queued again, the
@@ -96,17 +96,17 @@ pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: Test
         });
         wait_for_contenders(&lock, 3).await;
 
-        // The reader keeps the writer's place in the queue: the same ten-digit sequence number.
+        // The downgraded guard keeps its place in the queue: the same ten-digit sequence number.
         let number = writer.path()[writer.path().len() - 10..].to_string();
         let reader = with_timeout(writer.downgrade()).await.unwrap();
-        assert!(reader.path().ends_with(&number), "{} has the number {number}", reader.path());
+        assert!(reader.path().ends_with(&number), "{} must keep the number {number}", reader.path());
         assert_eq!(reader.fencing_token(), token);
         assert_eq!(one.get_data(reader.path()).await.unwrap().0, "me");
         // The waiting reader is ahead of the second writer, so it now shares the lock.
         with_timeout(reading).await.release().await.unwrap();
         // A round trip gives a wrongly admitted writer time to finish.
         with_timeout(two.sync("/")).await.unwrap();
-        assert!(!writing.is_finished(), "there is a reader ahead of the writer");
+        assert!(!writing.is_finished(), "the downgraded guard must still block the writer");
         // The downgraded holder and the second writer are left.
         assert_eq!(lock.contenders().await.unwrap().len(), 2);
         // A guard's transaction succeeds only while the guard's node exists.

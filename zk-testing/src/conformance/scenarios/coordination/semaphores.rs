@@ -60,7 +60,7 @@ pub async fn no_more_leases_are_held_than_the_maximum(context: TestContext) {
 
         let first = with_timeout(mine.acquire()).await.unwrap();
         let second = with_timeout(others.acquire()).await.unwrap();
-        let third = with_timeout(others.try_acquire()).await.unwrap().expect("one is left");
+        let third = with_timeout(others.try_acquire()).await.unwrap().expect("one lease is free");
         assert!(with_timeout(mine.try_acquire()).await.unwrap().is_none());
         assert!(with_timeout(mine.acquire_timeout(Duration::from_millis(20))).await.unwrap().is_none());
         assert_eq!(one.get_data(first.path()).await.unwrap().0, "me");
@@ -269,7 +269,7 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         }
     })
     .await;
-    assert_eq!(client.metrics().expired, 0, "no expiry has deleted them");
+    assert_eq!(client.metrics().expired, 0, "the nodes must be deleted by the client, not by a session expiry");
 }
 
 /// Sends reads through `load_client` until the server has refused ten deletions of `client`.

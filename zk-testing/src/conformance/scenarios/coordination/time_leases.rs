@@ -77,7 +77,7 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
     let (data, stat) = client.get_data("/leases/job/lease_holder").await.unwrap();
     let expected = br#"{"version": 1, "holder": "host-7", "end": "2001-09-09T02:46:40"}"#;
     assert_eq!(data, expected.as_slice());
-    assert_eq!(stat.ephemeral_owner.0, 0);
+    assert_eq!(stat.ephemeral_owner.0, 0, "the lease's node must be persistent");
     // `try_obtain` takes a lock below the same parent. That lock's node must be gone again.
     let children = client.get_children("/leases/job").await.unwrap().0;
     assert_eq!(children.iter().collect::<Vec<_>>(), ["lease_holder"], "the lock is released");
@@ -130,8 +130,9 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
     assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
 }
 
-/// In each run, a proxy drops the reply to another write of `client`. Both calls must still report
-/// success: `give_up` must not conclude from its own applied write that it never had the lease.
+/// In each run, a proxy drops the reply to a different write of `client`. Both calls must still
+/// report success. In particular, `give_up` may find on a retry that its first attempt has already
+/// freed the lease, and must return `true` nevertheless.
 pub async fn whichever_reply_is_lost_a_lease_is_obtained(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at_hour(0)).unwrap();

@@ -20,7 +20,7 @@ use crate::{
     ensemble::Direction,
 };
 
-/// How many connections the server has, and how many tasks this process, when no client exists.
+/// The server's connection count and this process's task count while no client exists.
 struct Baseline<'a> {
     context: &'a TestContext,
     server: &'a OwnServer,
@@ -101,7 +101,7 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     drop(client);
     baseline.wait_until_restored().await;
 
-    // While it closes.
+    // While the client is closing.
     let client = connect(&context, &server).await;
     client.create("/own", b"").ephemeral().await.unwrap();
     drop(client.close());

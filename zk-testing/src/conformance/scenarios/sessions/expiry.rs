@@ -1,8 +1,9 @@
 //! Conformance scenarios for session expiry, and for client processes that are paused, for example
 //! by a debugger, an overloaded machine, or a VM migration.
 //!
-//! `Process::hold_a_session` starts a child process whose client owns the ephemeral node `/own`. It
-//! prints its states, the event of `/watched`, and its session id once `/ask` is created.
+//! `Process::hold_a_session` starts a child process whose client owns the ephemeral node `/own`.
+//! The child prints each state of its client, and the event of its watch on `/watched`. When a
+//! scenario creates `/ask`, the child prints its session id.
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
 //! disconnects them, `expire` disconnects a client and ends its session, and `mend` allows
@@ -119,7 +120,8 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
 
 pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: TestContext) {
     let observer = context.client().await;
-    // The client pings after a quarter of the timeout, so a pause of half of it delays a ping.
+    // The client pings after a quarter of the timeout, so pausing for half the timeout delays a
+    // ping.
     let timeout = Duration::from_secs(3);
     let mut process = Process::hold_a_session(&context.servers(), timeout);
     let session = process.wait_for_line("connected ");

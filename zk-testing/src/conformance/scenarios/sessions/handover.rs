@@ -65,7 +65,7 @@ pub async fn dropping_the_last_handle_closes_the_session(context: TestContext) {
     // This succeeds because a chrooted client keeps the session open too.
     chrooted.exists("/").await.unwrap();
     drop(chrooted);
-    assert!(observer.exists("/own").await.unwrap().is_some(), "a watcher keeps it open");
+    assert!(observer.exists("/own").await.unwrap().is_some(), "a watcher must keep the session open");
     drop(watcher);
 
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));

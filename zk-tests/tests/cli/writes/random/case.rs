@@ -12,7 +12,7 @@ pub(super) const MAX_SIZE: u64 = 2048;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Command {
-    /// With `chroots`, the target has its own connect string (`--other`).
+    /// Runs `zk mirror`. With `chroots`, the target has its own connect string (`--other`).
     Mirror {
         chroots: Option<ChrootDepths>,
     },
@@ -75,7 +75,8 @@ pub(super) struct Case {
 impl Case {
     /// Returns whether the super user can run the command again to complete it.
     pub(super) fn is_repeatable(&self) -> bool {
-        // With other credentials, `auth` would mean another ACL.
+        // The server replaces an `auth` entry with the caller's identity, so the super user would
+        // store a different ACL than the first run.
         let has_no_auth_entry = |acl: &[Acl]| !acl.iter().any(|entry| entry_text(entry).starts_with("auth:"));
         match &self.command {
             Command::Import { overwrites, acl_override: AclOverride { acl, .. }, .. }
@@ -141,6 +142,10 @@ impl fmt::Display for Case {
 /// Splits a path into a chroot of at most `depth` components and the rest. For example,
 /// `split_chroot("/a/b", 1)` is `("/a", "/b")`.
 fn split_chroot(path: &str, depth: usize) -> (&str, &str) {
-    let end = path.match_indices('/').nth(depth).map_or(path.trim_end_matches('/').len(), |(at, _)| at);
-    (&path[..end], if end == path.len() { "/" } else { &path[end..] })
+    let chroot_len = match path.match_indices('/').nth(depth) {
+        Some((slash_index, _)) => slash_index,
+        None => path.trim_end_matches('/').len(),
+    };
+    let (chroot, rest) = path.split_at(chroot_len);
+    (chroot, if rest.is_empty() { "/" } else { rest })
 }

@@ -41,7 +41,11 @@ impl Case {
         let now = nodes_of(&self.target_server);
         let expected = self.expected_nodes();
         for (path, old) in self.target_before.iter().filter(|(_, old)| !self.may_change(old)) {
-            ensure(now.get(path).is_some_and(|node| is_untouched(node, old)), path, "was touched")?;
+            ensure(
+                now.get(path).is_some_and(|node| is_untouched(node, old)),
+                path,
+                "was changed or deleted, but must stay as it was",
+            )?;
         }
         for (path, node) in &now {
             match expected.get(path) {
@@ -56,11 +60,11 @@ impl Case {
     fn check_other_node(&self, path: &str, node: &NodeInfo) -> Result<(), String> {
         let Some(old) = self.target_before.get(path) else {
             let is_ancestor_of_target = is_within(&self.target, path);
-            return ensure(is_ancestor_of_target, path, "was written unasked");
+            return ensure(is_ancestor_of_target, path, "was created unexpectedly");
         };
         // The command may be allowed to delete this node, but never to change its data or ACL.
-        ensure(node.data == old.data, path, "was written unasked")?;
-        ensure(node.acl == old.acl, path, "has another ACL")
+        ensure(node.data == old.data, path, "had its data changed unexpectedly")?;
+        ensure(node.acl == old.acl, path, "had its ACL changed unexpectedly")
     }
 
     /// Checks that a node's current ACL neither locks the command out nor exposes data.
@@ -71,20 +75,24 @@ impl Case {
         ensure(
             has_old_or_final_acl || self.is_granted_to_command(&node.acl, Perms::ADMIN),
             path,
-            "has locked the command out",
+            "has a temporary ACL that the command cannot replace",
         )?;
 
         let is_within_old_acl = |perms| old.is_some_and(|old| self.grants_no_more(&node.acl, &old.acl, perms));
         let is_within_final_acl = |perms| self.grants_no_more(&node.acl, &expected.acl, perms);
-        ensure(is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL), path, "is more open than either ACL")?;
+        ensure(
+            is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL),
+            path,
+            "grants more than both its old and its final ACL",
+        )?;
 
         // New data may be read only as the final ACL allows, and old data as the old ACL did. If
         // the old and the new data are equal, either ACL will do, which was checked above.
         let has_old_data = old.is_some_and(|old| old.data == node.data);
         if !has_old_data {
-            ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
+            ensure(is_within_final_acl(Perms::READ), path, "has its new data, but more readers than its final ACL")?;
         } else if node.data != expected.data {
-            ensure(is_within_old_acl(Perms::READ), path, "shows the old data to others")?;
+            ensure(is_within_old_acl(Perms::READ), path, "has its old data, but more readers than its old ACL")?;
         }
         Ok(())
     }
@@ -94,7 +102,7 @@ impl Case {
         if outcome.code == Some(0) || self.may_fail_after_writing(outcome) {
             return Ok(());
         }
-        ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a refused command")
+        ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a failed command")
     }
 
     /// Returns whether the command may have written nodes although it failed. Most commands check
@@ -124,10 +132,10 @@ impl Case {
         let expected = self.expected_nodes();
         for (path, expected) in &expected {
             let node = now.get(path).ok_or_else(|| format!("{path} is missing"))?;
-            ensure(node.data == expected.data && node.acl == expected.acl, path, "is not what was asked for")?;
+            ensure(node.data == expected.data && node.acl == expected.acl, path, "has the wrong data or ACL")?;
             // A copy must not give its sequential children numbers that the original has already
             // used.
-            ensure(sequence_counter(node) >= expected.min_counter, path, "would repeat numbers")?;
+            ensure(sequence_counter(node) >= expected.min_counter, path, "would reuse sequence numbers")?;
         }
         let deletes_other_nodes = matches!(self.command, Command::Mirror { .. } | Command::Remove | Command::Move);
         if deletes_other_nodes {
@@ -156,13 +164,14 @@ impl Case {
             if outcome.code == Some(0) {
                 // A missing file is accepted only for a node with empty data.
                 let contents = fs::read(&file).unwrap_or_default();
-                ensure(contents == node.data.as_deref().unwrap(), &node.path, "is not in its file")?;
+                ensure(contents == node.data.as_deref().unwrap(), &node.path, "differs from its file")?;
             }
         }
         Ok(())
     }
 
-    /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
+    /// Returns whether `acl` grants `perms` to the command. Any `ip` entry applies, because the
+    /// only generated one is `127.0.0.0/8`.
     fn is_granted_to_command(&self, acl: &[Acl], perms: Perms) -> bool {
         self.credentials == AUTH_AS_SUPER
             || self.own_id_prefix().is_some_and(|id| is_granted_to(acl, perms, &id))
@@ -172,7 +181,7 @@ impl Case {
 
     /// Returns `scheme:id:` of the command's credentials.
     fn own_id_prefix(&self) -> Option<String> {
-        // That is how an entry without permissions prints.
+        // An entry prints as `scheme:id:perms`, so one without permissions is just the prefix.
         self.entry_for_credentials(Perms::NONE).map(|entry| entry_text(&entry))
     }
 
@@ -180,7 +189,8 @@ impl Case {
     /// `perms`, and ignores entries for the command's own credentials.
     fn grants_no_more(&self, acl: &[Acl], other: &[Acl], perms: Perms) -> bool {
         let own = self.entry_for_credentials(Perms::ALL).map(|entry| entry.id);
-        // The test reruns an interrupted command as the super user.
+        // The super user's entries count as the command's own too, because the test reruns an
+        // interrupted command as that user.
         let is_own = |entry: &&Acl| Some(&entry.id) == own.as_ref() || entry_text(entry).starts_with("digest:super:");
         acl.iter().filter(|entry| !is_own(entry)).all(|entry| {
             let compared = Perms(entry.perms.0 & perms.0);
@@ -203,7 +213,7 @@ impl Case {
                 for node in self.source_before.values().filter(is_source) {
                     let moved_path = format!("{}{}", self.target, relative_to(&node.path, &self.source).unwrap());
                     let is_at = |path: &str| now.get(path).is_some_and(|found| found.data == node.data);
-                    ensure(is_at(&node.path) || is_at(&moved_path), &node.path, "is in neither place")?;
+                    ensure(is_at(&node.path) || is_at(&moved_path), &node.path, "was lost by the move")?;
                 }
                 Ok(())
             }
@@ -235,9 +245,9 @@ fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
 
 /// Returns the permissions that `acl` grants to the identity of `entry`, itself or through `world`.
 ///
-/// `ADMIN` counts as all permissions but `READ`. A command without credentials temporarily adds
-/// write permissions to an entry that has `ADMIN`. That exposes nothing, because those clients
-/// could add the permissions themselves. The command never adds `READ`.
+/// A command without credentials temporarily adds write permissions, but never `READ`, to an entry
+/// that has `ADMIN`. That exposes nothing, because a client with `ADMIN` could add them itself. To
+/// allow for this, `ADMIN` implies every permission here except `READ`.
 fn effective_perms(acl: &[Acl], entry: &Acl) -> Perms {
     let applies = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
     let granted = acl.iter().filter(applies).fold(Perms::NONE, |granted, other| granted | other.perms);

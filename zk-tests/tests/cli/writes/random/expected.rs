@@ -137,8 +137,9 @@ impl Case {
             .collect()
     }
 
-    /// Returns the ACL of a node uploaded without `--acl`: that of the nearest existing node on its
-    /// path within the target, or else the open ACL.
+    /// Returns the ACL of a node uploaded without `--acl`: an existing node keeps its ACL. A new
+    /// node inherits from its nearest existing ancestor within the target, and is open if there is
+    /// none.
     fn inherited_acl(&self, path: &str) -> Vec<Acl> {
         let nearest = path::ancestors(path)
             .take_while(|path| is_within(path, &self.target))

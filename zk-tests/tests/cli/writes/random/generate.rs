@@ -47,7 +47,8 @@ impl Case {
             target = path::join(&target, "new");
         }
 
-        // Several commands have two variants, of which the usual one gets three cases in four.
+        // True in three cases of four. It selects `--overwrite` for `cp`, `import` and `upload`, an
+        // unused target for `mv`, and `create` instead of `set`.
         let is_usual_variant = random.below(4) > 0;
         let command = match kind {
             CommandKind::MirrorBetweenServers | CommandKind::MirrorWithChroots => {
@@ -62,8 +63,8 @@ impl Case {
                 Command::Import { file, overwrites: is_usual_variant, acl_override }
             }
             CommandKind::Move => {
-                // `mv` refuses a tree with an ephemeral node, as most trees near the root are. So
-                // pick the source at any depth.
+                // `mv` refuses a tree with an ephemeral node, and most trees near the root have
+                // one. So pick the source at any depth.
                 let candidates: Vec<_> = copyable_nodes(&source_before, "/").map(|(_, node)| node).collect();
                 source = random.pick(&candidates).path.clone();
                 // `mv` has no `--overwrite`, so it needs an unused target to succeed.
@@ -92,6 +93,7 @@ impl Case {
             CommandKind::CreateOrSet => Command::Set,
         };
 
+        // `""` is an anonymous user. Repeated entries are twice as likely.
         let credentials = *random.pick(&["", AUTH_AS_BOB, AUTH_AS_BOB, AUTH_AS_EVE, AUTH_AS_SUPER, AUTH_AS_SUPER]);
         Self {
             source_server,
@@ -187,6 +189,7 @@ enum CommandKind {
 /// Creates a random tree of up to `levels` levels. Every level uses the same names, so that a copy
 /// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
+    // Each name is drawn with a chance of 1 in `one_in`. `n-` is the prefix of sequential nodes.
     // The name `zookeeper` is reserved only at the top level. Elsewhere, it is an ordinary node.
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
         let is_drawn = random.below(one_in) == 0;
@@ -227,7 +230,7 @@ fn draw_acl_override(random: &mut Random, nodes: &Nodes, root: &str) -> AclOverr
     AclOverride { path: (*random.pick(&paths)).clone(), acl: random.possibly_invalid_acl() }
 }
 
-/// Returns whether a node has children that are copied.
+/// Returns whether a node has copyable children. The count includes the node itself.
 fn is_directory(nodes: &Nodes, path: &str) -> bool {
     copyable_nodes(nodes, path).count() > 1
 }

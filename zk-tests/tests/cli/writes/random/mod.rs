@@ -1,11 +1,12 @@
-//! Random commands that write, on random trees, interrupted at any request.
+//! Runs random `zk` write commands on random trees, and interrupts them.
 //!
 //! A `Case` is one `zk` command with a source and a target server, generated from a seed. After
 //! each request, a proxy checks that only the expected nodes have changed, and that no ACL exposes
-//! data. A kill at that moment would leave the nodes in that state.
+//! data. These intermediate states matter, because killing the command would make them permanent.
 //!
-//! Then the case runs again with signals and lost connections. `SEED=0..500` chooses the cases, and
-//! interrupts each of them at every request.
+//! Then the case runs again, and a signal or a disconnect interrupts it after one random request.
+//! An environment variable such as `SEED=0..500` selects the seeds, and reruns each case once per
+//! request, to interrupt it at every point.
 
 mod case;
 mod checks;
