@@ -38,7 +38,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let crashing = zk_tokio::connect(&server.connect_string()).await?;
     let begun = WorkQueue::new(&crashing, "/queues/orders")?.take().await?;
     println!("anna  begins with {}, and crashes", text(&begun));
-    server.expire_session(crashing.session().ok_or("there is a session")?);
+    server.expire_session(crashing.session().ok_or("the client has no session")?);
 
     let done = Done::default();
     let mut workers = JoinSet::new();

@@ -134,7 +134,7 @@ impl GuardedCommand {
         let mut command = Command::new(program);
         command.args(arguments);
         command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
-        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).envs(options.variables_for_commands());
+        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).envs(options.child_process_env());
         Ok(command)
     }
 

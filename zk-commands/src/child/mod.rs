@@ -103,8 +103,8 @@ pub(crate) enum Offer {
 /// Handles a signal that `zk` has received, usually by forwarding it to the command.
 ///
 /// If there is no command, the caller handles the signal. A caller that will then exit passes
-/// `forbids_new_commands`, so that no command can start between this call and the exit.
-pub(crate) fn offer_signal(interrupt: Interrupt, forbids_new_commands: bool) -> Offer {
+/// `forbids_new_child`, so that no command can start between this call and the exit.
+pub(crate) fn offer_signal(interrupt: Interrupt, forbids_new_child: bool) -> Offer {
     let mut slot = lock_slot();
     match *slot {
         // A signal other than SIGINT and SIGTERM ends only `zk`. Exit without closing the session:
@@ -125,7 +125,7 @@ pub(crate) fn offer_signal(interrupt: Interrupt, forbids_new_commands: bool) -> 
             Offer::Handled
         }
         CommandSlot::Free | CommandSlot::Interrupted => {
-            if forbids_new_commands {
+            if forbids_new_child {
                 *slot = CommandSlot::Interrupted;
             }
             Offer::NoCommand

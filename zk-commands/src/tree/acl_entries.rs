@@ -10,7 +10,7 @@ use zk_proto::{
 
 use crate::{failure::Failure, note::warn_once, session::Session};
 
-pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
+pub(crate) const MASKED_ACL_MESSAGE: &str = "the server hides hashes of passwords in the access control list without the \
                                      permission \"a\": a copy would grant nothing to these users";
 
 /// Parses arguments, each with one or more entries. clap cannot do this, because its errors would

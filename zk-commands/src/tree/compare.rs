@@ -6,7 +6,7 @@
 use std::{cmp::Ordering, collections::BTreeMap, iter::Peekable};
 
 use super::{
-    acl_entries::{MASKED_ACL, may_be_masked_for, with_known_hashes},
+    acl_entries::{MASKED_ACL_MESSAGE, may_be_masked_for, with_known_hashes},
     acls::read_contents,
     quotas::{Quota, Quotas},
     rebase::{join_path, relative_path},
@@ -84,7 +84,7 @@ pub(crate) fn compare(
         // Without `ADMIN`, the server masks password hashes, so this ACL cannot be copied or fully
         // compared. Report that, and still compare the rest of the node.
         if first.acl.as_deref().is_some_and(|acl| may_be_masked_for(first_root.session, acl)) {
-            first_root.report(Exit::NoAuth, MASKED_ACL, &path);
+            first_root.report(Exit::NoAuth, MASKED_ACL_MESSAGE, &path);
         }
         let compared = match second {
             Some(second) if second.is_ephemeral() => {

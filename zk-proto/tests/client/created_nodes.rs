@@ -98,7 +98,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
 }
 
 #[test]
-fn no_recipe_leaves_an_open_node() {
+fn every_recipe_node_gets_the_default_acl() {
     let configure = |builder: Builder| builder.auth(AuthInfo::digest("u", "p")).default_acl(&Acl::creator_all());
     run_with(configure, async |env| {
         let _kept = run_every_recipe(&env.client.chroot("/team/app").unwrap()).await.unwrap();

@@ -22,7 +22,7 @@ impl Server {
     /// watch event from a client. While this is false, `Cluster` can suspend the periodic reads
     /// with which idle clients look for such unreported changes.
     pub fn may_withhold_events(&self) -> bool {
-        self.tree.has_denied_reads
+        self.tree.has_restricted_reads
     }
 
     /// Keeps the session of a connection alive without heartbeats, until
@@ -31,7 +31,7 @@ impl Server {
     pub fn skip_heartbeats(&mut self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         let Some(session) = connection.and_then(|connection| connection.session()) else { return false };
-        if self.faults.awaits_heartbeat() || self.is_read_only() {
+        if self.faults.has_pending_ping_fault() || self.is_read_only() {
             return false;
         }
         self.sessions.stop_timer(session);

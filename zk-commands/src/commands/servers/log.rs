@@ -109,7 +109,7 @@ impl Log {
             Ok(replayed) => {
                 replayed.print_possible_gaps();
                 // A failure if the newest transactions are missing from the files.
-                replayed.missing_end
+                replayed.incomplete_log_failure
             }
             Err(failure) => Some(failure),
         };

@@ -29,7 +29,7 @@ use crate::{
     options::Options,
     session::Session,
     tree::{
-        acl_entries::{MASKED_ACL, grants_anyone, has_masked_hashes, open_if_empty, with_known_hashes},
+        acl_entries::{MASKED_ACL_MESSAGE, grants_anyone, has_masked_hashes, open_if_empty, with_known_hashes},
         bulk,
         quotas::{Quota, Quotas},
         reserved::Reserved,
@@ -359,7 +359,7 @@ impl<'a> WritePlan<'a> {
             return Err(self.refusal(
                 &node.path,
                 Exit::NoAuth,
-                format_args!("{MASKED_ACL} (--no-acl copies no lists)"),
+                format_args!("{MASKED_ACL_MESSAGE} (--no-acl copies no lists)"),
             ));
         }
         let acl = acl.map(|acl| self.share_acl(acl));

@@ -73,7 +73,7 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         Case { before: PingOrWrite, message: Ping, error: Ok, confirms: true, after: PingOrWrite },
         Case { before: PingOrWrite, message: Write, error: Ok, confirms: true, after: PingOrWrite },
         // A read-only server has no leader, so it cannot confirm an ordinary session.
-        Case { before: Nothing, message: Ping, error: Ok, confirms: false, after: Nothing },
+        Case { before: ConfirmedBy::Nothing, message: Ping, error: Ok, confirms: false, after: ConfirmedBy::Nothing },
         // A local session exists only on that server, so it needs no leader.
         Case { before: AnyLocalReply, message: Read, error: Ok, confirms: true, after: AnyLocalReply },
     ];

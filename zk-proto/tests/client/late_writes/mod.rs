@@ -392,7 +392,7 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
             // Keep the previous call's stall from affecting this one.
             env.sleep_ms(60_000).await;
             // The server applies the write, and then stalls before it replies.
-            env.disconnect_at_next(op, Lost::ReplyOfStalledServer);
+            env.disconnect_at_next(op, Lost::ReplyThenServerStalls);
 
             let took = timed(&env, async { call.await.unwrap() }).await;
 
@@ -433,7 +433,7 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();
             let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
-            env.disconnect_at_next(OpCode::Create2, Lost::ReplyOfStalledServer);
+            env.disconnect_at_next(OpCode::Create2, Lost::ReplyThenServerStalls);
             let cancelled_join = join();
             // Cancel after the create was sent, and before the reconnect at 2 s.
             env.sleep_ms(100).await;

@@ -88,7 +88,7 @@ pub(crate) enum Lost {
     RequestHeldByStall,
     /// As `RequestHeldByStall`, but the request is applied first, and only the handshake is
     /// held.
-    ReplyOfStalledServer,
+    ReplyThenServerStalls,
 }
 
 /// A recorded call of the server, which `restore` replays.
@@ -238,7 +238,7 @@ impl JournaledServer {
             Lost::Request | Lost::Reply => {}
             Lost::RequestHeldByStall => self.stall.get_or_insert_default().write = framed(request),
             // Start a stall that holds back no write, because the write was applied above.
-            Lost::ReplyOfStalledServer => self.stall.get_or_insert_default().write = BytesMut::new(),
+            Lost::ReplyThenServerStalls => self.stall.get_or_insert_default().write = BytesMut::new(),
             Lost::ReplyThenServerLags => self.fall_behind(session, zxid_before),
             Lost::RequestAndSession | Lost::ReplyAndSession => _ = self.expire(session),
         }

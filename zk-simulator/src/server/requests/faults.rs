@@ -34,7 +34,7 @@ pub(super) enum ReplyFault {
 
 impl RequestFaults {
     /// Returns whether a fault is pending for the next heartbeat.
-    pub(crate) fn awaits_heartbeat(&self) -> bool {
+    pub(crate) fn has_pending_ping_fault(&self) -> bool {
         // `throttled` is left out, because pings are never throttled.
         let lists = [&self.swallowed, &self.cut_after, &self.expire_before, &self.expire_after];
         lists.iter().any(|list| list.contains(&OpCode::Ping))

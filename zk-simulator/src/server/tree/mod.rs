@@ -63,7 +63,7 @@ pub(super) struct Tree {
     /// The access control lists in use, by their encoding.
     interned_acls: DeterministicMap<Bytes, AclList>,
     /// Whether there ever was an ACL that does not let every client read.
-    pub(super) has_denied_reads: bool,
+    pub(super) has_restricted_reads: bool,
     pub(super) quotas: Quotas,
     pub(super) containers: BTreeSet<Arc<str>>,
     pub(super) with_ttl: BTreeSet<Arc<str>>,
@@ -95,7 +95,7 @@ impl Tree {
         let mut tree = Self {
             nodes: DeterministicMap::default(),
             interned_acls: DeterministicMap::default(),
-            has_denied_reads: false,
+            has_restricted_reads: false,
             quotas: Quotas::default(),
             containers: BTreeSet::new(),
             with_ttl: BTreeSet::new(),
@@ -156,7 +156,7 @@ impl Tree {
     /// Returns the shared copy of an ACL.
     pub(super) fn intern_acl(&mut self, list: AclList) -> AclList {
         // `&[]` stands for a client without any identity.
-        self.has_denied_reads |= !acls::allows(&list, Perms::READ, &[]);
+        self.has_restricted_reads |= !acls::allows(&list, Perms::READ, &[]);
         let mut encoded = BytesMut::new();
         list.iter().for_each(|acl| Encoder::new(&mut encoded).put(acl));
         if let Some(shared) = self.interned_acls.get(&encoded[..]) {

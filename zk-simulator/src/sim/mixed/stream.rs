@@ -37,7 +37,7 @@ impl ReportedEvent {
 
 /// Checks the sequence of events of one persistent watch.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(super) struct EventSequenceChecker {
     path: String,
     is_recursive: bool,
     /// The zxid at which the application last read the nodes. `None` during a resync.
@@ -55,7 +55,7 @@ pub(super) struct Stream {
     pub(super) resyncs: u64,
 }
 
-impl Stream {
+impl EventSequenceChecker {
     /// Starts checking a watch, which must report all changes after `read_zxid`. Its first event
     /// may also be for an earlier change, so every position up to there is possible.
     pub(super) fn new(path: &str, is_recursive: bool, read_zxid: Zxid, oracle: &Oracle) -> Self {
@@ -277,7 +277,7 @@ mod tests {
     }
 
     fn check_events(
-        stream: &mut Stream,
+        stream: &mut EventSequenceChecker,
         events: &[(WatchedEventKind, &str, i64)],
         oracle: &Oracle,
     ) -> Result<(), Violation> {
@@ -306,7 +306,7 @@ mod tests {
     fn a_watch_must_report_every_change() {
         let oracle = Oracle::with_history(HISTORY);
         for (is_recursive, events) in [(false, PERSISTENT), (true, RECURSIVE)] {
-            let stream = || Stream::new("/a", is_recursive, Zxid(0), &empty_history());
+            let stream = || EventSequenceChecker::new("/a", is_recursive, Zxid(0), &empty_history());
             let mut complete = stream();
             check_events(&mut complete, &events, &oracle).unwrap();
             assert_eq!(complete.check_reported_up_to(Zxid(5), &oracle), Ok(()));
@@ -328,7 +328,7 @@ mod tests {
         let oracle = Oracle::with_history(HISTORY);
         // Transaction 1 creates `/a`. These events have the wrong kind, path and zxid, in turn.
         for event in [(NodeDeleted, "/a", 1), (NodeCreated, "/b", 1), (NodeCreated, "/a", 2)] {
-            let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
+            let mut stream = EventSequenceChecker::new("/a", false, Zxid(0), &empty_history());
             assert_eq!(check_events(&mut stream, &[event], &oracle).unwrap_err().check, "events");
         }
     }
@@ -338,7 +338,7 @@ mod tests {
         let oracle = Oracle::with_history_before_3_9("+/a +/a/b +/a/c =/a +/a/d =/a");
         // The application has read up to transaction 4. Then 5 creates a child, and 6 sets the
         // data. A second event for 5 is allowed, but must not count as the event for 6.
-        let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
+        let mut stream = EventSequenceChecker::new("/a", false, Zxid(4), &oracle);
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
@@ -353,7 +353,7 @@ mod tests {
         // Only the first history changes the children of `/a`, so only it allows a late event.
         for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
             let oracle = Oracle::with_history_before_3_9(history);
-            let mut stream = Stream::new("/a", false, Zxid(1), &oracle);
+            let mut stream = EventSequenceChecker::new("/a", false, Zxid(1), &oracle);
             stream.begin_resync();
             stream.finish_resync(Zxid(3), &oracle);
 
@@ -368,7 +368,7 @@ mod tests {
     fn after_a_resync_a_watch_must_report_unread_changes() {
         let oracle = Oracle::with_history(HISTORY);
         let resyncing_stream = || {
-            let mut stream = Stream::new("/a", false, Zxid(0), &empty_history());
+            let mut stream = EventSequenceChecker::new("/a", false, Zxid(0), &empty_history());
             stream.begin_resync();
             stream
         };

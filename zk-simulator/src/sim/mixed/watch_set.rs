@@ -19,7 +19,7 @@ use zk_proto::{
     session::{WatchedEvent, WatchedEventKind},
 };
 
-use super::stream::Stream as EventSequenceChecker;
+use super::stream::EventSequenceChecker;
 use crate::sim::{NodeState, Oracle, Process, Violation, names};
 
 /// What the client knows about a watched node.
@@ -33,7 +33,7 @@ pub(super) enum KnownState {
     /// A one-shot child watch, with the `czxid` and the `pzxid` that the client has read.
     Children(Zxid, Zxid),
     /// A persistent watch, which must report every change.
-    Everything(EventSequenceChecker),
+    Persistent(EventSequenceChecker),
 }
 
 impl KnownState {
@@ -42,8 +42,8 @@ impl KnownState {
             Self::Data(_) => "data",
             Self::Missing(_) => "exists",
             Self::Children(..) => "children",
-            Self::Everything(checker) if checker.is_recursive() => "recursive",
-            Self::Everything(_) => "persistent",
+            Self::Persistent(checker) if checker.is_recursive() => "recursive",
+            Self::Persistent(_) => "persistent",
         }
     }
 
@@ -53,7 +53,7 @@ impl KnownState {
             Self::Data(mzxid) => stat.mzxid > *mzxid,
             Self::Missing(zxid) => stat.czxid > *zxid,
             Self::Children(_, pzxid) => stat.pzxid > *pzxid,
-            Self::Everything(_) => false,
+            Self::Persistent(_) => false,
         }
     }
 
@@ -64,7 +64,7 @@ impl KnownState {
             Self::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
             Self::Missing(_) => node.is_none(),
             Self::Children(czxid, pzxid) => node.is_some_and(|node| (node.czxid, node.pzxid) == (*czxid, *pzxid)),
-            Self::Everything(checker) => !checker.is_resyncing(),
+            Self::Persistent(checker) => !checker.is_resyncing(),
         }
     }
 }
@@ -171,7 +171,7 @@ impl WatchSet {
     /// Records that the client has read the node of a persistent watch again, at `read_zxid`.
     /// Ignores the read if the watch has had a newer `Resync` event, which needs a read of its own.
     pub(super) fn finish_resync(&mut self, resync: Resync, read_zxid: Zxid, oracle: &Oracle) {
-        if let Some(ActiveWatch { known: KnownState::Everything(checker), .. }) = self.active.get_mut(&resync.watch) {
+        if let Some(ActiveWatch { known: KnownState::Persistent(checker), .. }) = self.active.get_mut(&resync.watch) {
             if checker.resyncs == resync.number {
                 checker.finish_resync(read_zxid, oracle);
             }
@@ -222,7 +222,7 @@ impl WatchSet {
         oracle: &Oracle,
     ) -> Result<(), Violation> {
         for active in self.active.values_mut() {
-            if let KnownState::Everything(checker) = &mut active.known {
+            if let KnownState::Persistent(checker) = &mut active.known {
                 if checker.watches_path(path) {
                     checker.check_reported_up_to(stat.mzxid, oracle)?;
                 }
@@ -239,7 +239,7 @@ impl WatchSet {
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
         for active in self.active.values_mut() {
-            if let KnownState::Everything(checker) = &mut active.known {
+            if let KnownState::Persistent(checker) = &mut active.known {
                 checker.check_reported_up_to(oracle.last(), oracle)?;
             }
             let node = oracle.node(&active.server_path);
@@ -279,7 +279,7 @@ impl ActiveWatch {
             process.note(|| format!("hears {:?} of {}", event.kind, event.path));
             process.oracle(|oracle| self.check_event(&event, oracle))?;
             // A one-shot watch ends with its first event.
-            let KnownState::Everything(checker) = &self.known else { return Ok(WatchStatus::Ended) };
+            let KnownState::Persistent(checker) = &self.known else { return Ok(WatchStatus::Ended) };
             if event.kind == WatchedEventKind::Resync {
                 on_resync(checker.resyncs);
             }
@@ -305,7 +305,7 @@ impl ActiveWatch {
     /// Returns whether the watch needs the events of a node.
     fn depends_on(&self, path: &str) -> bool {
         match &self.known {
-            KnownState::Everything(checker) => checker.watches_path(path),
+            KnownState::Persistent(checker) => checker.watches_path(path),
             KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.server_path,
         }
     }
@@ -313,7 +313,7 @@ impl ActiveWatch {
     fn check_event(&mut self, event: &WatchedEvent, oracle: &Oracle) -> Result<(), Violation> {
         let path = self.root.to_server(event.path.as_str()).into_owned();
         let violation = |what: String| Err(Violation::new("events", what));
-        if let KnownState::Everything(checker) = &mut self.known {
+        if let KnownState::Persistent(checker) = &mut self.known {
             if event.kind == WatchedEventKind::Resync {
                 checker.begin_resync();
                 return if path == self.server_path {

@@ -250,7 +250,7 @@ impl Net {
 
     /// Caps each connection's latency at the network's current maximum. Called when the faults end,
     /// because a connection would otherwise keep the latency that it got on a slow network.
-    pub(crate) fn reset_latencies(&mut self) {
+    pub(crate) fn cap_latencies(&mut self) {
         let (_, max_latency) = self.conditions.latency;
         for connection in self.connections.values_mut() {
             connection.latency = connection.latency.min(max_latency);

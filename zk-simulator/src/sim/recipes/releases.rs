@@ -23,7 +23,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
-use super::views::{Subscriber, was_swap_valid};
+use super::views::{Subscriber, was_compare_and_set_valid};
 use crate::sim::check::exceptions::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
@@ -354,7 +354,7 @@ impl Worker<Publications> {
                 let first = pointer_writes(oracle).find(|(_, current)| current == name);
                 // Just before that write, the pointer must have been as `seen` shows it, or have
                 // been recreated with the same `Stat::version`.
-                first.is_some_and(|(at, _)| was_swap_valid(oracle, CURRENT, at, seen.set_by()))
+                first.is_some_and(|(at, _)| was_compare_and_set_valid(oracle, CURRENT, at, seen.set_by()))
             });
             self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
         }

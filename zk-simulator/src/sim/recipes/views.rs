@@ -96,7 +96,7 @@ impl Task {
 
 /// Returns whether the compare-and-set in transaction `swap_zxid` was right to succeed. Just
 /// before it, the node must have had the `mzxid` in `expected`, or been absent for `None`.
-pub(super) fn was_swap_valid(oracle: &Oracle, path: &str, swap_zxid: Zxid, expected: Option<Zxid>) -> bool {
+pub(super) fn was_compare_and_set_valid(oracle: &Oracle, path: &str, swap_zxid: Zxid, expected: Option<Zxid>) -> bool {
     let before = oracle.node_at(path, Zxid(swap_zxid.0 - 1));
     if before.map(|node| node.mzxid) == expected {
         return true;

@@ -73,7 +73,7 @@ impl Simulation {
         // `restore_network` ends only network-wide faults. Also bring offline processes back.
         self.net.borrow_mut().conditions.restore();
         self.restart_reachability_timer();
-        self.net.borrow_mut().reset_latencies();
+        self.net.borrow_mut().cap_latencies();
         for server in 0..self.ensemble.len() {
             for step in [FaultStep::RestartServer(server), FaultStep::EndIsolation(server), FaultStep::EndLag(server)] {
                 self.apply_fault_step(step);

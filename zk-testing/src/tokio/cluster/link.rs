@@ -87,7 +87,7 @@ pub(super) struct Link {
     /// only under `explore`, by the `Tap` that records the connection's frames.
     pub(super) repeated_requests: u32,
     /// When the server's latest bytes arrive at the client. It may be in the future.
-    pub(super) last_received: Instant,
+    pub(super) last_arrival: Instant,
     /// Bytes that the server sends from now on do not arrive before this time.
     pub(super) slow_until: Instant,
     /// Bytes of the server, and when they arrive.
@@ -125,7 +125,7 @@ impl Link {
         let delay = delay.max(self.busy_delay()).max(self.polling_delay());
         let due = self.slow_until.max(now + delay);
         self.to_client.push_back((due, bytes));
-        self.last_received = due;
+        self.last_arrival = due;
         if due == now {
             self.wake_reader();
         }
@@ -138,7 +138,7 @@ impl Link {
     /// were measured from now, it would add to the time that the client has already waited, and the
     /// sum could cause a disconnect.
     pub(super) fn slow_down(&mut self, silence: Duration) {
-        self.slow_until = self.last_received + silence;
+        self.slow_until = self.last_arrival + silence;
     }
 
     fn busy_delay(&self) -> Duration {

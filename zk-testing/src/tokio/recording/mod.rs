@@ -347,7 +347,7 @@ impl Recording {
     }
 
     /// Returns whether the next heartbeat of a client is a fault point.
-    pub(super) fn wants_next_heartbeat(&self, client: usize) -> bool {
+    pub(super) fn is_next_heartbeat_fault_point(&self, client: usize) -> bool {
         matches!(self.log().client_mut(client).activity, Activity::Active { .. })
     }
 

@@ -61,9 +61,9 @@ impl Handshake {
 pub(crate) enum RequestedSession {
     /// A new session, with this password in the request.
     New(Option<Vec<u8>>),
-    /// An earlier session, numbered in order of creation. If `has_password` is false, the request
+    /// An earlier session, numbered in order of creation. If `has_correct_password` is false, the request
     /// carries a wrong password.
-    Existing { number: usize, has_password: bool },
+    Existing { number: usize, has_correct_password: bool },
     /// A session that never existed.
     Unknown(i64),
 }

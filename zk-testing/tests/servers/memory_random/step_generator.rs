@@ -102,12 +102,15 @@ impl StepGenerator {
 
     fn handshake(&mut self, servers: &ServerPair) -> Handshake {
         let session_count = servers.known_session_count();
-        let any_earlier = RequestedSession::Existing { number: self.rng.below(session_count), has_password: true };
+        let any_earlier =
+            RequestedSession::Existing { number: self.rng.below(session_count), has_correct_password: true };
         let session = match self.rng.below(100) {
             0..30 => any_earlier,
             // The newest session may still exist.
-            30..60 => RequestedSession::Existing { number: session_count.saturating_sub(1), has_password: true },
-            60..64 => RequestedSession::Existing { number: self.rng.below(session_count), has_password: false },
+            30..60 => {
+                RequestedSession::Existing { number: session_count.saturating_sub(1), has_correct_password: true }
+            }
+            60..64 => RequestedSession::Existing { number: self.rng.below(session_count), has_correct_password: false },
             64..67 => RequestedSession::Unknown(self.rng.pick(&[1, -1, i64::MAX, 0x1234])),
             // `New` holds the password field, which normally has 16 zero bytes.
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),

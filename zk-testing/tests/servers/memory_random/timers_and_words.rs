@@ -45,7 +45,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     servers.compare_request(OWNER, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
     servers.compare_action(OWNER, Action::Disconnect);
     // Sessions are numbered in the order of creation, which here matches the client numbers.
-    let session = RequestedSession::Existing { number: OWNER, has_password: true };
+    let session = RequestedSession::Existing { number: OWNER, has_correct_password: true };
     servers.compare_action(OWNER, Action::Connect(Handshake { session, timeout_ms: 1000, ..Handshake::new_session() }));
     pass_time(&mut servers);
 

@@ -60,9 +60,9 @@ impl LoadedTree {
         // Only the final tree matters, so the callback ignores each transaction.
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
-        // `missing_end` is set if the logs end before the zxid in a snapshot's file name. That is
+        // `incomplete_log_failure` is set if the logs end before the zxid in a snapshot's file name. That is
         // fatal if the user asked for a specific moment. Otherwise the older tree is still useful.
-        match replayed.missing_end {
+        match replayed.incomplete_log_failure {
             None => check_moment_reached(&files, at, last)?,
             Some(failure) if at.is_some() => return Err(failure),
             Some(_) => {}
@@ -81,7 +81,7 @@ impl LoadedTree {
         if digest == DigestCheck::Differs {
             report_wrong_digest(last, ignores_digest)?;
         }
-        Ok(Self { tree: replayed.tree, last, digest, incomplete_log_failure: replayed.missing_end })
+        Ok(Self { tree: replayed.tree, last, digest, incomplete_log_failure: replayed.incomplete_log_failure })
     }
 
     fn of_single_snapshot(path: &Path) -> Result<Self, Failure> {

@@ -8,7 +8,7 @@ use super::MirroredTrees;
 use crate::{
     failure::{Exit, Failure},
     tree::{
-        acl_entries::{MASKED_ACL, may_be_masked_for, open_if_empty},
+        acl_entries::{MASKED_ACL_MESSAGE, may_be_masked_for, open_if_empty},
         compare::QuotaDifference,
         quotas::QuotaNodes,
         rebase::join_path,
@@ -66,7 +66,7 @@ impl MirroredTrees<'_> {
         }
         match QuotaNodes::new(session, server_path).and_then(|nodes| nodes.acl()) {
             Ok(acl) if may_be_masked_for(session, &acl) => {
-                Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL)))
+                Err(session.add_context(Failure::new(Exit::NoAuth, MASKED_ACL_MESSAGE)))
             }
             // ClickHouse Keeper reports the ACL of an open node as empty.
             Ok(acl) => Ok(Some(open_if_empty(acl))),

@@ -110,7 +110,7 @@ fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
 }
 
 #[test]
-fn another_session_than_asked_for_is_an_expiry() {
+fn a_response_with_a_different_session_id_is_an_expiry() {
     // The client asks to resume 0x5E55 and gets 0xBAD, so its own session is over. The second case
     // is ClickHouse Keeper, which omits the `read_only` flag and never resumes a session.
     for read_only in [Some(false), None] {

@@ -187,7 +187,7 @@ impl ConnectionChecker {
         let has_zxid = zxid.0 > 0;
         if has_zxid && zxid < *last {
             return Err(
-                self.violation(format!("reply zxids must not decrease, but the client is told {zxid} behind {last}"))
+                self.violation(format!("reply zxids must not decrease, but the client got {zxid} after {last}"))
             );
         }
         // The client does not advance its last seen zxid on a `setWatches` reply, because further

@@ -144,7 +144,7 @@ fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
     harness.send_read(2).unwrap();
     harness.reply(1, Zxid(5)).unwrap();
     // The zxids in a session's replies must not decrease. The message means: got 4 after 5.
-    assert!(violation_text(harness.reply(2, Zxid(4))).contains("is told 0x4 behind 0x5"));
+    assert!(violation_text(harness.reply(2, Zxid(4))).contains("got 0x4 after 0x5"));
 }
 
 /// `setWatches` asks for the changes after its zxid. This client has seen only zxid 0, so asking

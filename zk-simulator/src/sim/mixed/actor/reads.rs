@@ -24,7 +24,7 @@ use super::{
     Actor,
     calls::{CallOutcome, KnownBeforeCall, Observed},
 };
-use crate::sim::mixed::{stream::Stream, watch_set::KnownState};
+use crate::sim::mixed::{stream::EventSequenceChecker, watch_set::KnownState};
 
 /// The most watches that a process keeps.
 const MAX_WATCHES: usize = 12;
@@ -175,7 +175,7 @@ impl Actor {
     /// Hands a watcher to the `WatchSet`, which checks its events against `known`.
     ///
     /// For a one-shot watch, `known` has the zxids of the state that the read returned. For a
-    /// persistent watch, it has a `Stream`, which checks the whole sequence of events.
+    /// persistent watch, it has a `EventSequenceChecker`, which checks the whole sequence of events.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }
@@ -188,10 +188,12 @@ impl Actor {
         let call = self.client.add_watch(path, watch_mode);
         if let Some(watcher) = self.call_in_random_mode(&format!("add watch on {path}"), call).await {
             let server_path = self.server_path(path);
-            // The `Stream` expects events for the changes after this zxid.
+            // The `EventSequenceChecker` expects events for the changes after this zxid.
             let known_up_to = self.client.last_zxid();
-            let stream = self.process.oracle(|oracle| Stream::new(&server_path, is_recursive, known_up_to, oracle));
-            self.track_watch(path, watcher, KnownState::Everything(stream), &before);
+            let stream = self
+                .process
+                .oracle(|oracle| EventSequenceChecker::new(&server_path, is_recursive, known_up_to, oracle));
+            self.track_watch(path, watcher, KnownState::Persistent(stream), &before);
         }
     }
 }

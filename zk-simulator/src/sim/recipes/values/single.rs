@@ -11,7 +11,7 @@ use super::{Decimal, INVALID_DATA, Seen};
 use crate::sim::Oracle;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
-use crate::sim::recipes::views::{Subscriber, was_swap_valid};
+use crate::sim::recipes::views::{Subscriber, was_compare_and_set_valid};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 
@@ -132,7 +132,7 @@ impl Worker<Values> {
                     // unknown.
                     let Some(zxid) = self.count_compare_and_set(&scope, outcome) else { return };
                     // The write succeeded, so it must have replaced the state in `view`.
-                    let is_valid = self.oracle(|oracle| was_swap_valid(oracle, path, zxid, view.set_by()));
+                    let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, path, zxid, view.set_by()));
                     self.require(is_valid, || {
                         format!("compare-and-set of {path} succeeded at {zxid} with the outdated {view:?}")
                     });

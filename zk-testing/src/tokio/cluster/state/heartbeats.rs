@@ -38,7 +38,7 @@ impl ClusterState {
         // `explore` reruns a test with a fault at each request, and at the first heartbeat after a
         // request. So that heartbeat must really be sent.
         let is_fault_point =
-            self.recording.as_ref().is_some_and(|recording| recording.wants_next_heartbeat(peer.number));
+            self.recording.as_ref().is_some_and(|recording| recording.is_next_heartbeat_fault_point(peer.number));
         let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
         if !is_healthy || is_fault_point || !is_idle {
             return Heartbeats::Required;
@@ -95,8 +95,8 @@ impl Client {
         server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
             // Skipped heartbeats count as answered. Otherwise the fault injector, which reads
-            // `last_received`, would find that the connection had been silent all this time.
-            link.last_received = link.last_received.max(last_sent);
+            // `last_arrival`, would find that the connection had been silent all this time.
+            link.last_arrival = link.last_arrival.max(last_sent);
         }
     }
 }

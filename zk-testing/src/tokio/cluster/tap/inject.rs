@@ -71,7 +71,7 @@ impl Tap {
         let tick = server.options().tick_time;
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
-        let silence = now.saturating_since(link.last_received);
+        let silence = now.saturating_since(link.last_arrival);
         // Until the client has recovered, its polling does not count towards the run's limit on
         // the number of places to inject faults.
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);

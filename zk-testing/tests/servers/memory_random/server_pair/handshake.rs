@@ -102,7 +102,7 @@ impl ServerPair {
             RequestedSession::Unknown(id) => (SessionId(*id), zero_password()),
             // There is no session to resume yet, so ask for a new one.
             RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
-            RequestedSession::Existing { number, has_password: knows_password } => {
+            RequestedSession::Existing { number, has_correct_password: knows_password } => {
                 // A failing test is rerun with steps removed, so this session may never have been
                 // opened. The number then wraps around.
                 let known = credentials_of(&self.sessions[number % self.sessions.len()]);
@@ -166,9 +166,9 @@ fn response_line(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
     let Some(answer) = decode_response(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
     let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
     let session = normalizer.session(session_id.0);
-    let has_password = passwd.as_bytes().iter().any(|byte| *byte != 0);
+    let has_correct_password = passwd.as_bytes().iter().any(|byte| *byte != 0);
     format!(
-        "handshake: {protocol_version} {timeout_ms} {session:?} {} {has_password} {read_only:?}",
+        "handshake: {protocol_version} {timeout_ms} {session:?} {} {has_correct_password} {read_only:?}",
         passwd.as_bytes().len()
     )
 }
