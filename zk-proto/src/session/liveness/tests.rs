@@ -40,7 +40,11 @@ fn connected_with(confirmed_by: ConfirmedBy, margin: Option<u64>, round_trip: u6
 
 #[test]
 fn which_replies_confirm_the_session_depends_on_the_server() {
-    use {ConfirmedBy::*, ErrorCode::*, Message::*};
+    use {
+        ConfirmedBy::*,
+        ErrorCode::{NoNode, Ok, SessionExpired, SessionMoved, ThrottledOp},
+        Message::*,
+    };
     #[derive(Clone, Copy, Debug)]
     struct Case {
         /// The rule before the reply. The reply can change it to `after`.
@@ -73,7 +77,7 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         Case { before: PingOrWrite, message: Ping, error: Ok, confirms: true, after: PingOrWrite },
         Case { before: PingOrWrite, message: Write, error: Ok, confirms: true, after: PingOrWrite },
         // A read-only server has no leader, so it cannot confirm an ordinary session.
-        Case { before: ConfirmedBy::Nothing, message: Ping, error: Ok, confirms: false, after: ConfirmedBy::Nothing },
+        Case { before: Nothing, message: Ping, error: Ok, confirms: false, after: Nothing },
         // A local session exists only on that server, so it needs no leader.
         Case { before: AnyLocalReply, message: Read, error: Ok, confirms: true, after: AnyLocalReply },
     ];
