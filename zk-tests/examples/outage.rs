@@ -4,11 +4,14 @@
 //! `outage FRAMES silent|down|absent` prints its address, and sends FRAMES frames. Then `silent`
 //! stops answering, and `down` closes the connection and the port. `absent` refuses connections
 //! from the start.
+//!
+//! Connections pass through two proxies: client -> `FRONT` -> `counting_proxy` -> server.
 
 use std::{
     env,
     error::Error,
     io::{self, Write},
+    net::TcpStream,
     sync::{Mutex, OnceLock},
     thread,
     time::Duration,
@@ -19,10 +22,8 @@ use zk_testing::{
     ensemble::{Proxy, read_frame},
 };
 
-/// The proxy that clients connect to: client -> `FRONT` -> `counting_proxy` -> server.
-///
-/// It exists only to refuse connections, during which its port stays reserved. If `counting_proxy`
-/// closed its ephemeral port, another process could start listening there.
+/// The proxy that refuses connections. Its port stays reserved while it is closed, whereas another
+/// process could take the ephemeral port of `counting_proxy`.
 static FRONT: OnceLock<Proxy> = OnceLock::new();
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -31,15 +32,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let frames_left = Mutex::new(frames.parse::<u32>()?);
     let is_silent = kind == "silent";
     let server = TestServer::start()?;
-    let counting_proxy = Proxy::start_with(server.address(), move |mut client, server| {
-        let mut from_client = client.try_clone()?;
-        let mut to_server = server.try_clone()?;
-        thread::spawn(move || io::copy(&mut from_client, &mut to_server));
-        while try_decrement(&frames_left) {
-            client.write_all(&read_frame(server)?)?;
-        }
-        // The outage begins.
+    let counting_proxy = Proxy::start_with(server.address(), move |client, server| {
+        forward_until_outage(client, server, &frames_left)?;
         if is_silent {
+            // Keep the connection open: the proxy closes it when this closure returns.
             thread::sleep(Duration::MAX);
         }
         FRONT.get().expect("the client came through it").refuse();
@@ -53,6 +49,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     loop {
         thread::park();
     }
+}
+
+/// Forwards both directions, and returns when the server's frames have used up `frames_left`.
+fn forward_until_outage(mut client: &TcpStream, server: &TcpStream, frames_left: &Mutex<u32>) -> io::Result<()> {
+    let mut from_client = client.try_clone()?;
+    let mut to_server = server.try_clone()?;
+    thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+    while try_decrement(frames_left) {
+        client.write_all(&read_frame(server)?)?;
+    }
+    Ok(())
 }
 
 /// Returns false if the counter is already zero.

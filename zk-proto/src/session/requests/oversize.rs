@@ -17,7 +17,7 @@ const MAX_PARTS: usize = 256;
 /// text or of a TLS record give such values.
 pub(in crate::session) const MAX_PLAUSIBLE_BYTES: usize = 1 << 28;
 
-/// The length field and the header.
+/// The size of a reply's length field and header.
 pub(in crate::session) const HEAD_BYTES: usize = 4 + ReplyHeader::MIN_BYTES;
 
 /// Returns how many parts of the first frame in `input` have arrived.
@@ -26,8 +26,9 @@ pub(in crate::session) fn parts(input: &BytesMut) -> usize {
     if input.len() < MIN_PART_BYTES {
         return 0;
     }
-    let len = input.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
-    input.len() / part_bytes(usize::try_from(len).unwrap_or(usize::MAX))
+    let length_field = input.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
+    let frame_bytes = usize::try_from(length_field).unwrap_or(usize::MAX);
+    input.len() / part_bytes(frame_bytes)
 }
 
 fn part_bytes(frame_bytes: usize) -> usize {
@@ -62,7 +63,7 @@ impl Skipping {
     }
 }
 
-/// How much of a reply above the limit was discarded.
+/// How much of an oversize reply `Session::skip_reply` has discarded.
 pub(in crate::session) enum Skipped {
     /// The header has not arrived yet.
     Nothing,

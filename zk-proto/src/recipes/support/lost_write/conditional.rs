@@ -80,8 +80,7 @@ where
             (Transmission::First, reply) => return reply,
             (Transmission::Resend, reply) => match reply {
                 Ok(WriteAttempt::Applied(_)) => return reply,
-                // The resend has failed temporarily, and the lost copy can still succeed: try
-                // again.
+                // A temporary failure. The lost copy can still succeed, so resend again.
                 Ok(WriteAttempt::NotApplied) => continue,
                 Ok(WriteAttempt::Conflict) => Undecided::ResendConflicted,
                 // A timeout or error of the resend says nothing about the lost copy.
@@ -95,7 +94,7 @@ where
         }
 
         // No copy was applied so far. The rest decides whether the lost one still can be.
-        if resend_effect == ResendEffect::Reversible && can_still_land(client, tracker) {
+        if resend_effect == ResendEffect::Reversible && is_before_landing_deadline(client, tracker) {
             // This holds even after a conflict: `/a` may be deleted before a late `create /a`.
             return Ok(WriteAttempt::Unknown);
         }
@@ -104,16 +103,16 @@ where
             return Ok(WriteAttempt::NotApplied);
         }
         let is_same_session = session.is_some() && client.session() == session;
-        if is_same_session && !tracker.may_be_late(client) {
-            // No stalled server or old session can deliver the lost copy, so the check is final.
+        // A stall counts here even after its deadline: the copy may have landed since the check.
+        let is_check_final = is_same_session && !tracker.may_be_late(client);
+        if is_check_final {
             return Ok(WriteAttempt::NotApplied);
         }
         transmission = Transmission::Resend;
     }
 }
 
-/// Returns whether a stalled server can still deliver the lost copy. Unlike `may_be_late`, this
-/// becomes false once the longest expected stall is over.
-fn can_still_land(client: &Client, tracker: LateWriteTracker) -> bool {
+/// Returns whether a server may have stalled, and the longest expected stall is not over yet.
+fn is_before_landing_deadline(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }
