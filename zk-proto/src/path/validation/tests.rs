@@ -39,6 +39,7 @@ fn each_error_names_its_position() {
 #[test]
 fn every_short_path_is_judged_as_java_judges_it() {
     const ALPHABET: [char; 5] = ['/', '.', 'a', 'é', '\u{1f}'];
+    // All strings of up to six of these characters.
     let mut paths = Vec::from([String::new()]);
     for _ in 0..6 {
         let longer = paths.iter().flat_map(|path| ALPHABET.map(|c| format!("{path}{c}"))).collect::<Vec<_>>();
@@ -61,27 +62,25 @@ fn the_fast_path_treats_a_byte_the_same_at_every_position() {
     // `is_plain` checks eight bytes at a time. This length has two full groups and a partial one.
     const PATH_BYTES: usize = 21;
     for (before, byte) in (0..=u8::MAX).flat_map(|byte| [(b'/', byte), (b'a', byte)]) {
-        let is_plain_pair = matches!(byte, b' '..=b'~') && !(before == b'/' && matches!(byte, b'/' | b'.'));
         for at in 1..PATH_BYTES - 1 {
             let mut path = [b'a'; PATH_BYTES];
             path[0] = b'/';
             path[at] = before;
             path[at + 1] = byte;
-            let starts_with_two_slashes = at == 1 && before == b'/';
-            // As the last byte of the path, `byte` must not be a slash.
-            let is_plain_at_end = is_plain(&path[..at + 2]);
-            assert_eq!(
-                is_plain_at_end,
-                is_plain_pair && byte != b'/' && !starts_with_two_slashes,
-                "{before} and {byte} at {at}"
-            );
-            // In the middle of the path, a single slash is fine.
-            let is_in_middle = at + 2 < PATH_BYTES;
-            if is_in_middle {
-                assert_eq!(is_plain(&path), is_plain_pair && !starts_with_two_slashes);
+
+            let ending_in_byte = &path[..at + 2];
+            for path in [ending_in_byte, path.as_slice()] {
+                assert_eq!(is_plain(path), is_plain_reference(path), "{}", path.escape_ascii());
             }
         }
     }
+}
+
+/// The rule of `is_plain`, without its optimizations.
+fn is_plain_reference(path: &[u8]) -> bool {
+    let is_printable_ascii = path.iter().all(|byte| matches!(byte, b' '..=b'~'));
+    let has_empty_or_dot_name = path.windows(2).any(|pair| matches!(pair, b"//" | b"/."));
+    path.starts_with(b"/") && !path.ends_with(b"/") && is_printable_ascii && !has_empty_or_dot_name
 }
 
 #[test]
@@ -106,18 +105,19 @@ fn only_the_message_shortens_a_very_long_path() {
     let error = validate(&path).unwrap_err();
 
     assert_eq!(error.path(), path);
-    // The slash and 119 letters make up `Excerpt::LIMIT`.
+    // The message keeps 120 characters: the slash and 119 letters.
     let expected = format!("invalid path \"/{}\"… (1002 bytes): it ends with '/' at byte 1001", "ä".repeat(119));
     assert_eq!(error.to_string(), expected);
 }
 
-/// The Java server's rule, which works on UTF-16 units. 0x2e is a dot.
+/// The Java server's rule, which works on UTF-16 units.
 fn java_accepts(path: &str) -> bool {
+    const DOT: u16 = 0x2e;
     let units = path.encode_utf16().collect::<Vec<_>>();
     let is_legal = |unit: &u16| !matches!(unit, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..);
     let components_are_legal = || {
         let mut components = units[1..].split(|unit| *unit == u16::from(b'/'));
-        components.all(|component| !matches!(component, [] | [0x2e] | [0x2e, 0x2e]))
+        components.all(|component| !matches!(component, [] | [DOT] | [DOT, DOT]))
     };
-    path == "/" || path.starts_with('/') && units.iter().all(is_legal) && components_are_legal()
+    path == "/" || (path.starts_with('/') && units.iter().all(is_legal) && components_are_legal())
 }

@@ -6,6 +6,8 @@
 //!
 //! * For a persistent node, the call waits that long, and deletes the node again if necessary.
 //! * For an ephemeral node, a background task does that; see [`ephemeral`].
+//!
+//! A [`StepContext`] holds the client, its session, and the node's path and settings (`spec`).
 
 mod ephemeral;
 
@@ -61,8 +63,8 @@ impl StepContext {
 
     /// Deletes the node if it has the expected owner. Does not retry after a connection error.
     ///
-    /// Before deleting, it waits for any late writes. If another node replaces this one during that
-    /// wait, it deletes nothing.
+    /// If the node exists, it first waits for any late writes, so that a late delete hits this node
+    /// and not the next. If the node is replaced during that wait, it deletes nothing.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // The `sync` makes this read show all earlier writes, except late ones.
@@ -88,19 +90,14 @@ impl StepContext {
     async fn remove_persistent(&self) -> Result<(), Error> {
         let client = &self.client;
         let lost_creates = &self.spec.lost_creates;
-        let lost_create_tracker = lost_creates.oldest_tracker();
-        // A tracker covers all writes since it began. It must cover any lost creates, and the
-        // deletes below, which can be lost too.
-        let tracker = lost_create_tracker.unwrap_or_else(|| LateWriteTracker::begin(client));
-        let delete_once = || async {
-            let context = Self { session: wait_for_session(client).await?, ..self.clone() };
-            context.delete_if_owned(tracker).await
+        // A tracker covers all writes since it began, including the deletes below.
+        let Some(tracker) = lost_creates.oldest_tracker() else {
+            // No create was lost, so none can bring the node back.
+            return self.delete_with_retries(LateWriteTracker::begin(client)).await;
         };
-        retry_in_any_session(client, delete_once).await?;
+        self.delete_with_retries(tracker).await?;
 
-        if lost_create_tracker.is_none() {
-            return Ok(());
-        }
+        // That call does not wait if it finds no node, so a lost create may still land.
         let has_waited = tracker.wait_out_stall(client).await;
         if !has_waited {
             // There was no stall, or its estimated end has passed. No late create is expected.
@@ -110,9 +107,17 @@ impl StepContext {
         // only if it has the data of a lost create.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
         if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
-            retry_in_any_session(client, delete_once).await?;
+            self.delete_with_retries(tracker).await?;
         }
         Ok(())
+    }
+
+    async fn delete_with_retries(&self, tracker: LateWriteTracker) -> Result<(), Error> {
+        let attempt = || async {
+            let context = Self { session: wait_for_session(&self.client).await?, ..self.clone() };
+            context.delete_if_owned(tracker).await
+        };
+        retry_in_any_session(&self.client, attempt).await
     }
 
     async fn delete(&self, path: &str, version: Version) -> Result<(), Error> {

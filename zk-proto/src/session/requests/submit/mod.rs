@@ -130,10 +130,10 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
-        // For a multi, this is the operation that needs the newest server.
+        // The server must support this opcode: for a multi, the newest one that it uses.
         draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
-        // The session tracks which ephemeral nodes it owns.
+        // The session tracks its ephemeral nodes, by the hashes of their paths.
         let next_id = RequestId(self.last_request_id + 1);
         self.ephemerals.note_request(next_id, request, &root, self.watches.hash_key);
         let watch = None;
@@ -165,8 +165,8 @@ impl<T, W: Clone> Session<T, W> {
         let kind = request.kind();
         // Before 3.9, a new watch replaces a persistent one on the same path. To prevent that, the
         // request may have to go without its watch flag, or ask for a recursive watch.
-        // `get_or_create` allocates the watch registry on first use.
-        let (wire_mode, path_lookup) = self.watches.get_or_create().wire_mode(kind, &path);
+        let registry = self.watches.get_or_create();
+        let (wire_mode, path_lookup) = registry.wire_mode(kind, &path);
         let encode = |out: &mut Encoder<'_>| match wire_mode {
             WireMode::Recursive => {
                 out.path(request.path());
@@ -234,26 +234,25 @@ impl<T, W: Clone> Session<T, W> {
         RequestId(self.last_request_id)
     }
 
+    /// Queues one of the session's own requests.
     pub(in crate::session) fn submit_internal(
         &mut self,
         op: OpCode,
         internal: Internal,
         encode: impl FnOnce(&mut Encoder<'_>),
     ) {
+        // `setWatches` and auth requests have reserved xids.
+        let is_set_watches = matches!(internal, Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_));
         let xid = match internal {
             Internal::Auth(_) => xid::AUTH,
-            // Both are `setWatches` requests, which have a reserved xid.
-            Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_) => xid::SET_WATCHES,
+            _ if is_set_watches => xid::SET_WATCHES,
             _ => self.take_xid(),
         };
         let id = self.take_request_id();
         let watch_flag = false;
         let draft = self.send_queue.draft(xid, op, &Chroot::default(), None, watch_flag, encode);
         // Keep the frames of these requests, which are retried if the server throttles them.
-        let resend = matches!(
-            internal,
-            Internal::SetMissingWatch { .. } | Internal::SetTrackerWatch(_) | Internal::RemoveWatches { .. }
-        );
+        let resend = is_set_watches || matches!(internal, Internal::RemoveWatches { .. });
         let has_timeout = false;
         self.send_queue.push(draft, id, Owner::Session(internal), resend, has_timeout);
     }

@@ -8,11 +8,6 @@
 //! If the server now refuses the addWatch, nothing watches `/a`. The session then sets the one-shot
 //! watch separately, with setWatches.
 //!
-//! A recursive watch can be a carrier too, but not for a child watch. Before 3.9, a server stores a
-//! recursive watch in both its data table and its child table, but uses only the data entry. So a
-//! later child watch can safely be set on the server. A later persistent watch would replace both
-//! entries, so the session sends that addWatch in recursive mode instead.
-//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. So in `take_events`, `o: Ok` is the result
 //! of a request, and `once: …` the event of a watch. Each `answer` or `refuse` raises the server's
@@ -188,47 +183,6 @@ fn before_3_6_a_watch_is_set_separately_because_its_carrier_is_unsupported() {
     assert_eq!(pair.take_request().watch_paths().data, ["/a"], "the one-shot watch must be set separately");
 }
 
-/// The recursive watch carries the data watch. It cannot carry the child watch, because a recursive
-/// watch gets no events for unreadable children. So the child watch is also set on the server.
-#[test]
-fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
-    let mut pair = Pair::connected();
-    let tree = set_watch(&mut pair, &recursive("/a"), "tree");
-    set_watch(&mut pair, &GetChildren::new("/a"), "children");
-    set_watch(&mut pair, &GetData::new("/a"), "data");
-
-    pair.reconnect();
-    let sent = pair.take_requests();
-    assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
-    let only_a = || vec!["/a".to_string()];
-    // Although the data watch is carried, the replay includes it: a server reports the changes
-    // during the outage only to one-shot watches.
-    assert_eq!(
-        sent[0].watch_paths(),
-        WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
-        "the replay must include the carried data watch"
-    );
-    // Within one request, the server sets child watches before recursive ones. Before 3.9, the
-    // child watch would thus be replaced, so it follows in a request of its own.
-    assert_eq!(
-        sent[1].watch_paths(),
-        WatchPaths { child: only_a(), ..WatchPaths::default() },
-        "the child watch must have a request of its own"
-    );
-    sent.iter().for_each(|request| pair.answer(request, &[]));
-    pair.take_events();
-
-    // The recursive watch stays on the server, because it still carries the data watch.
-    unwatch(&mut pair, tree).unwrap();
-    assert_eq!(pair.take_ops(), []);
-    // The server may lose a child watch briefly while it sets a recursive one. So the session also
-    // derives child events from the recursive watch's events, here from the deletion of a child.
-    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
-    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
-    assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
-    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
-}
-
 #[test]
 fn a_one_shot_request_that_is_sent_again_stays_carried() {
     let mut pair = Pair::connected();
@@ -272,6 +226,55 @@ fn a_pending_add_watch_takes_over_from_a_refused_carrier() {
     assert_eq!(pair.take_events(), ["once: NodeDataChanged /a", "persistent: NodeDataChanged /a"]);
 }
 
+// The remaining tests have a recursive watch. The session handles a later watch on its path so:
+//
+// * A data watch is carried.
+// * A child watch is set on the server, because a recursive watch gets no events for unreadable
+//   children. This is safe even before 3.9: it replaces only a server entry that the recursive
+//   watch does not use.
+// * A persistent watch would replace the recursive one before 3.9. So it is requested as recursive,
+//   unless the server is known to keep both.
+
+#[test]
+fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
+    let mut pair = Pair::connected();
+    let tree = set_watch(&mut pair, &recursive("/a"), "tree");
+    set_watch(&mut pair, &GetChildren::new("/a"), "children");
+    set_watch(&mut pair, &GetData::new("/a"), "data");
+
+    pair.reconnect();
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
+    let only_a = || vec!["/a".to_string()];
+    // Although the data watch is carried, the replay includes it: a server reports the changes
+    // during the outage only to one-shot watches.
+    assert_eq!(
+        sent[0].watch_paths(),
+        WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
+        "the replay must include the carried data watch"
+    );
+    // Within one request, the server sets child watches before recursive ones. Before 3.9, the
+    // child watch would thus be replaced, so it follows in a request of its own.
+    assert_eq!(
+        sent[1].watch_paths(),
+        WatchPaths { child: only_a(), ..WatchPaths::default() },
+        "the child watch must have a request of its own"
+    );
+    sent.iter().for_each(|request| pair.answer(request, &[]));
+    pair.take_events();
+
+    // The recursive watch stays on the server, because it still carries the data watch.
+    unwatch(&mut pair, tree).unwrap();
+    assert_eq!(pair.take_ops(), []);
+
+    // The child watch is not carried, but the server may lose it briefly while setting a recursive
+    // one. As a fallback, the session also fires it when the recursive watch reports this deletion.
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
+    assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
+}
+
 /// After a disconnect, the session must choose carriers and watch modes anew. A recursive addWatch
 /// that has failed must no longer affect them, whether the getChildren was sent or still queued.
 #[test]
@@ -296,8 +299,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         pair.connect(&Handshake::default());
 
         let sent = pair.take_requests();
-        // The first request is the setWatches2 that replays the persistent watch.
-        let [_, children, second] = &sent[..] else { panic!("{sent:?}") };
+        let [_replayed_watches, children, second] = &sent[..] else { panic!("{sent:?}") };
         assert!(!children.record::<GetChildrenRequest>().watch, "the persistent watch carries it");
         assert_eq!(second.record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
     }
