@@ -89,16 +89,7 @@ pub(super) fn finding(
 fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let serving = reports.iter().filter(|report| report.session.is_ok()).count();
     let members = Members::of(reports);
-    let voting = || reports.iter().filter(|report| members.votes(report) == Some(true));
-    // Take the number of voters from the ensemble's configuration, or else count the probed ones.
-    let voters = members.voters().unwrap_or_else(|| voting().count());
-    let voters_down = voting().filter(|report| report.session.is_err()).count();
-    // Five voters keep a majority after two failures, three after one, and two after none.
-    let tolerated_failures = voters.saturating_sub(1) / 2;
-    // Warn of the next failure only if the ensemble still runs. If it tolerates no failure, the
-    // first one has already stopped it.
-    let may_still_run = tolerated_failures > 0 && serving > 0;
-    let has_no_spare_voter = may_still_run && voters_down >= tolerated_failures;
+    let is_one_failure_from_stopping = serving > 0 && are_spare_voters_used_up(reports, &members);
     if serving == 0 && reports.len() > 1 {
         let text = format!("none of {} servers serves a session", reports.len());
         let advice = "start enough servers for a majority, and check whether they reach each other";
@@ -108,13 +99,24 @@ fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
         let Err(why) = &report.session else { continue };
         let consequence = match members.votes(report) {
             Some(false) => "; it is an observer, which does not vote",
-            Some(true) if has_no_spare_voter => "; if another server fails, the ensemble stops",
+            Some(true) if is_one_failure_from_stopping => "; if another server fails, the ensemble stops",
             _ => "",
         };
         let text = format!("serves no session: {why}{consequence}");
         let advice = "check whether it runs, listens on this address and reaches the other servers; see its log";
         findings.push(finding(Severity::Problem, "server-down", Some(&report.server), text, advice));
     }
+}
+
+/// Returns whether the ensemble has more voters than a majority needs, and has lost that surplus.
+fn are_spare_voters_used_up(reports: &[ServerReport], members: &Members<'_>) -> bool {
+    let probed_voters = || reports.iter().filter(|report| members.votes(report) == Some(true));
+    let configured_voters = members.voters();
+    let voters = configured_voters.unwrap_or_else(|| probed_voters().count());
+    let voters_down = probed_voters().filter(|report| report.session.is_err()).count();
+    // Five voters can spare two, and three can spare one. Two stop at the first failure.
+    let spare_voters = voters.saturating_sub(1) / 2;
+    spare_voters > 0 && voters_down >= spare_voters
 }
 
 fn check_read_only(reports: &[ServerReport], findings: &mut Vec<Finding>) {

@@ -6,6 +6,9 @@
 //! The simulator checks that. This workload checks the data that reads return, and the order in
 //! which calls take effect.
 //!
+//! In each step, a process creates any missing nodes, runs one `Activity`, and then writes through
+//! a `WriteBatcher`.
+//!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! has the initial node sizes, and `oracle` reads the committed history. `ensure` and `require`
 //! fail the run, whereas `count` only records coverage.
@@ -47,6 +50,7 @@ const STEPS: usize = 4;
 const LARGE_ACL_NODES: usize = 200;
 /// How many long identities the client of `create_with_large_acls` authenticates with.
 const IDENTITIES: usize = 30;
+const LARGE_ACL_COUNTER: &str = "protected";
 
 /// The data of every node is a prefix of this arbitrary pattern.
 static DATA: LazyLock<Bytes> = LazyLock::new(|| (0..=250).cycle().take(LARGE).collect());
@@ -61,8 +65,16 @@ impl Workload for Sizes {
     }
 
     fn counters(&self) -> &'static [&'static str] {
-        // "protected" counts the nodes that were created with large ACLs.
-        &["read", "read 1 MB", "read before a write", "read after a write", "walked", "cached", "protected", "batched"]
+        &[
+            "read",
+            "read 1 MB",
+            "read before a write",
+            "read after a write",
+            "walked",
+            "cached",
+            LARGE_ACL_COUNTER,
+            "batched",
+        ]
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
@@ -148,6 +160,13 @@ enum Activity {
     Walk,
     Cache,
     ReadAndWrite,
+    CreateWithLargeAcls,
+}
+
+struct QueuedWrite<F> {
+    data: String,
+    /// `None` if the write was cancelled.
+    future: Option<F>,
 }
 
 struct BatchedWrite {
@@ -167,11 +186,8 @@ impl Worker<Nodes> {
             // label.
             let _hang_guard = self.detect_hang(format!("step {step}"));
             self.create_missing_nodes().await;
-            let activity =
-                self.choose(&[Activity::Walk, Activity::Cache, Activity::ReadAndWrite, Activity::ReadAndWrite]);
-            match activity {
-                // This process replaces its first activity with the test of large ACLs.
-                _ if step == 0 && has_many_identities(&self.process) => self.create_with_large_acls().await,
+            match self.choose_activity(step) {
+                Activity::CreateWithLargeAcls => self.create_with_large_acls().await,
                 Activity::Walk => self.walk().await,
                 Activity::Cache => self.cache().await,
                 Activity::ReadAndWrite => self.read_and_write().await,
@@ -180,6 +196,12 @@ impl Worker<Nodes> {
         }
         // Keeps the client open until the run ends.
         self.wait_for_shutdown().await;
+    }
+
+    /// Chooses at random, except that the process with many identities begins with large ACLs.
+    fn choose_activity(&self, step: usize) -> Activity {
+        let random = self.choose(&[Activity::Walk, Activity::Cache, Activity::ReadAndWrite, Activity::ReadAndWrite]);
+        if step == 0 && has_many_identities(&self.process) { Activity::CreateWithLargeAcls } else { random }
     }
 
     /// Fills `ROOT` with the nodes that the committed tree lacks.
@@ -208,7 +230,7 @@ impl Worker<Nodes> {
         let ops = paths.iter().map(|path| Op::Create(Create2::new(path, b"").acl(&acl)));
         let mut writes = BulkWrites::new(&self.client, ops);
         while let Some(written) = writes.next().await {
-            self.count_if(written.result.is_ok(), "protected");
+            self.count_if(written.result.is_ok(), LARGE_ACL_COUNTER);
         }
     }
 
@@ -237,14 +259,14 @@ impl Worker<Nodes> {
             let is_cancelled = self.once_in(8);
             if is_cancelled {
                 drop(write);
-                writes.push((data, None));
+                writes.push(QueuedWrite { data, future: None });
             } else {
-                writes.push((data, Some(write)));
+                writes.push(QueuedWrite { data, future: Some(write) });
             }
         }
         let mut results = Vec::new();
-        for (data, write) in writes {
-            let result = match write {
+        for QueuedWrite { data, future } in writes {
+            let result = match future {
                 Some(write) => Some(write.await),
                 None => None,
             };
@@ -321,14 +343,14 @@ impl Worker<Nodes> {
 
         let seen_before = self.await_reads(0, reads_before).await;
         let seen_after = self.await_reads(first, reads_after).await;
-        for ((node, write), after) in written.zip(writes).zip(seen_after) {
+        for (node, write) in written.zip(writes) {
             let Ok(write_stat) = write.await else { continue };
             if let Some(before) = seen_before[node] {
                 let message = || format!("a read of {} shows a later write", path(node));
                 self.ensure(before.mzxid < write_stat.mzxid, "order", message);
                 self.count("read before a write");
             }
-            if let Some(after) = after {
+            if let Some(after) = seen_after[node - first] {
                 let message = || format!("a read of {} misses an earlier write", path(node));
                 self.ensure(after.mzxid >= write_stat.mzxid, "order", message);
                 self.count("read after a write");

@@ -17,33 +17,38 @@ use crate::{
 };
 
 impl<T> SendQueue<T> {
-    /// Moves the newest request ahead of all ordinary ones.
-    ///
-    /// The queue is sorted by id, so moving a request replaces its id. A request with a time limit
-    /// is therefore not moved: its deadline refers to the old id.
+    /// Moves the newest request, which is urgent or a measurement, forward if possible.
     pub(in crate::session::requests) fn prioritize_last(&mut self) {
-        let Some(last) = self.entries.back() else { return };
-        let is_already_first = self.len() <= 1;
-        if is_already_first || last.has_timeout {
-            return;
-        }
-        // A request with a large payload is not wholly in `buffer`, and is not moved.
-        let Frame::Buffered { len } = last.frame else { return };
-        let start = self.buffer.len() - len;
-        // If the read overtook a `removeWatches` or `addWatch` for its path, that request would
-        // remove or replace the new watch.
-        if last.watch().is_some() && self.has_watch_change_for(path_of(&self.buffer[start..])) {
-            return;
-        }
+        let Some(start) = self.offset_of_last_if_movable() else { return };
         let Some(mut entry) = self.entries.pop_back() else { return };
         // The buffer holds frames in queue order, so store this frame in its entry instead.
         entry.frame = Frame::Kept(bytes::Bytes::copy_from_slice(&self.buffer[start..]));
         self.buffer.truncate(start);
+        // The queue must stay sorted by id.
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // Without a known reply size, the read cannot be batched with the backlog in a `multiRead`.
+        // Without a known reply size, a read cannot be batched with the backlog in a `multiRead`.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
+    }
+
+    /// Returns where the newest request's frame starts in `buffer`, or `None` if it cannot move.
+    fn offset_of_last_if_movable(&self) -> Option<usize> {
+        let last = self.entries.back()?;
+        let is_already_first = self.len() <= 1;
+        // A timeout refers to the request's id, which a move replaces.
+        if is_already_first || last.has_timeout {
+            return None;
+        }
+        // A request with a large payload is not wholly in `buffer`.
+        let Frame::Buffered { len } = last.frame else { return None };
+        let start = self.buffer.len() - len;
+        // If a read with a watch overtook a `removeWatches` or `addWatch` for its path, that
+        // request would remove or replace the new watch.
+        if last.watch().is_some() && self.has_watch_change_for(path_of(&self.buffer[start..])) {
+            return None;
+        }
+        Some(start)
     }
 
     fn priority_position(&self, entry: &Entry<T>) -> usize {

@@ -54,6 +54,7 @@ impl ListCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records whether a listing has found the queue long enough to cache.
     pub(crate) fn set_listed_length(&self, entries: usize, cache_list_above: usize) {
         self.lock().was_long = entries > cache_list_above;
     }
@@ -64,8 +65,8 @@ impl ListCache {
         state.was_long && state.session_without_recursive_watches != Some(session)
     }
 
-    /// Applies all pending events to the cached list, and passes the list to `use_list`. Returns
-    /// `None` if there is no cached list, or if an event has invalidated it.
+    /// Applies all pending events to the cached list, marks it as used, and passes it to
+    /// `use_list`. Returns `None` if there is no cached list, or if an event has invalidated it.
     fn with_updated_list<T>(&self, use_list: impl FnOnce(&mut CachedList) -> T) -> Option<T> {
         let mut state = self.lock();
         let list = state.list.as_mut()?;
@@ -111,14 +112,13 @@ impl ListCache {
         self.with_updated_list(|list| (list.session, list.names_with_id(id)))
     }
 
-    /// Waits until the list's insertion count differs from `known_count`, or the list is
-    /// dropped.
-    pub(crate) async fn wait_for_insertion(&self, known_count: u64) {
+    /// Waits until an entry is added, or the list is dropped.
+    pub(crate) async fn wait_for_insertion(&self, seen_insertions: u64) {
         let mut wait = self.waiters.registration();
         poll_fn(|cx| {
             wait.register(cx);
             match self.with_updated_list(|list| list.insertions) {
-                Some(count) if count == known_count => Poll::Pending,
+                Some(count) if count == seen_insertions => Poll::Pending,
                 Some(_) | None => Poll::Ready(()),
             }
         })
@@ -130,7 +130,7 @@ impl ListCache {
     fn drop_list_if_outdated(&self, stat: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_outdated = self.with_updated_list(|list| {
-            // Undo the mark that `with_updated_list` has set: this check must not count as use.
+            // This check alone must not keep the list alive: see `keep_only_if_used`.
             list.is_used = was_used;
             stat.is_none_or(|stat| list.has_missed_events(stat.cversion))
         });
