@@ -38,10 +38,12 @@ async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Future<Output 
     result
 }
 
-/// Lets a recipe's background task send its first request.
+/// Lets a recipe's background task send its first request. Used by [`kept_nodes`].
 async fn let_task_start(env: &TestEnv) {
     env.sleep_ms(1).await;
 }
+
+// Locks
 
 /// Returns a lock whose node names have no unique part, so that a name can be reused.
 pub(crate) fn prefixed_lock(client: &Client) -> Lock {
@@ -100,14 +102,12 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
-    // * A stalled server holds the delete, and the name can be reused. The release waits for all of
-    //   `late_write_wait`.
-    // * The delete is just lost. No server has stalled, so the release does not wait.
-    // * The name is unique, so a late delete cannot hit another holder's node. The release waits
-    //   only for the reconnect.
     let cases = [
+        // A late delete could hit the next holder, so the release waits out `late_write_wait`.
         Case { reuses_names: true, loss: Lost::RequestHeldByStall, release_secs: 12 },
+        // No server has stalled, so the release does not wait.
         Case { reuses_names: true, loss: Lost::Request, release_secs: 0 },
+        // A late delete of a unique name is harmless, so the release only has to reconnect.
         Case { reuses_names: false, loss: Lost::RequestHeldByStall, release_secs: 2 },
     ];
     for case in cases {
@@ -129,6 +129,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
     }
 }
 
+// Work queues
+
 /// A worker reserves an item with a *claim* node, which `nack` deletes. If the late delete removed
 /// the next worker's claim, that worker could not acknowledge the item. So `nack` keeps the claim
 /// until the stall is over.
@@ -145,6 +147,23 @@ fn a_late_nack_leaves_the_next_claim_alone() {
         assert_eq!(next.unwrap().ack().await, Ok(Settled::Done));
     });
 }
+
+/// An ack deletes the item and the worker's claim in one transaction. Here, another client has
+/// already deleted the item, so the stalled ack will fail whenever it arrives. `ack` can therefore
+/// report `Gone` instead of `Unknown`.
+#[test]
+fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
+    run_with_short_session(async |env| {
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        env.other_client.delete(delivery.item().path()).await.unwrap();
+
+        assert_eq!(with_late_write(&env, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
+    });
+}
+
+// Barriers
 
 /// `set` creates the barrier's node, and `remove` deletes it. Our late create could undo their
 /// `remove`, and our late delete their `set`. To prevent that, our calls wait out the stall.
@@ -168,6 +187,24 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
         .await;
         assert_eq!(theirs.is_set().await, Ok(true));
     });
+}
+
+/// `set` resends its create, and then waits until the late one can no longer arrive. The barrier is
+/// already set during that wait, so the call succeeds even if the timeout cuts it short.
+#[test]
+fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
+    run_with(
+        |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
+        async |env| {
+            let barrier = Barrier::new(&env.client, "/b").unwrap();
+            env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
+
+            let took = timed(&env, async { barrier.set().await.unwrap() }).await;
+
+            assert_eq!(took, SECOND * 5);
+            assert_eq!(barrier.is_set().await, Ok(true));
+        },
+    );
 }
 
 /// Our create stalls, so we enter the barrier with a resent create. If leaving deleted our node at
@@ -208,20 +245,20 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
     }
 }
 
-/// An ack deletes the item and the worker's claim in one transaction. Here, another client has
-/// already deleted the item, so the stalled ack will fail whenever it arrives. `ack` can therefore
-/// report `Gone` instead of `Unknown`.
-#[test]
-fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
-    run_with_short_session(async |env| {
-        let queue = WorkQueue::new(&env.client, "/q").unwrap();
-        assert_eq!(queue.put(b"job").await, Ok(Put::Done));
-        let delivery = queue.take().await.unwrap();
-        env.other_client.delete(delivery.item().path()).await.unwrap();
-
-        assert_eq!(with_late_write(&env, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
-    });
+/// Waits until the double barrier `/b` has no member node from `round_end` or before. A node from
+/// a late create would be newer, and would not prolong this wait.
+async fn wait_until_members_are_gone(env: &TestEnv, round_end: Zxid) {
+    let is_old_member = |name: &String| {
+        let created = env.czxid(&format!("/b/{name}")).unwrap();
+        // `ready` is not a member: it marks the barrier as open.
+        name != "ready" && created <= round_end
+    };
+    while env.children("/b").iter().any(is_old_member) {
+        env.sleep_ms(10).await;
+    }
 }
+
+// Elections and groups
 
 /// `proclaim` sets the data of the leader's node. It first waits until the previous call's write
 /// can no longer arrive, even if that call was cancelled. So "ready" is written last.
@@ -243,6 +280,40 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
         });
     }
 }
+
+#[test]
+fn cleanup_of_a_late_join_spares_the_clients_next_node() {
+    // The first join creates `/g/me`, and the server stalls before it replies. The join is
+    // cancelled, so the client deletes the node after the reconnect.
+    //
+    // The client keeps checking `/g/me`, in case the stalled create is yet to arrive. Meanwhile,
+    // the program creates `/g/me` again, with `create` or a second `join`. The client must not
+    // mistake this node for the late one and delete it.
+    for is_plain_create in [false, true] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/g", b"").await.unwrap();
+            let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
+            env.disconnect_at_next(OpCode::Create2, Lost::ReplyThenServerStalls);
+            let cancelled_join = join();
+            // Cancel after the create was sent, and before the reconnect at 2 s.
+            env.sleep_ms(100).await;
+            drop(cancelled_join);
+            let _second_join = (!is_plain_create).then(join);
+            // At 8 s, the first node is deleted, but the client still expects late writes.
+            env.sleep_ms(8_000).await;
+            if is_plain_create {
+                env.client.create("/g/me", "address").ephemeral().await.unwrap();
+            }
+            let created = env.czxid("/g/me").unwrap();
+
+            env.sleep_ms(60_000).await;
+
+            assert_eq!(env.czxid("/g/me"), Some(created));
+        });
+    }
+}
+
+// Updates of a value
 
 /// An exactly-once update sends its write in one transaction with the create of a *marker* node
 /// below `/x-ops`. If the transaction stalls, the client blocks it by creating that marker
@@ -351,18 +422,7 @@ fn the_first_addition_to_a_number_is_applied_once() {
     });
 }
 
-/// Waits until the double barrier `/b` has no member node from `round_end` or before. A node from
-/// a late create would be newer, and would not prolong this wait.
-async fn wait_until_members_are_gone(env: &TestEnv, round_end: Zxid) {
-    let is_old_member = |name: &String| {
-        let created = env.czxid(&format!("/b/{name}")).unwrap();
-        // `ready` is not a member: it marks the barrier as open.
-        name != "ready" && created <= round_end
-    };
-    while env.children("/b").iter().any(is_old_member) {
-        env.sleep_ms(10).await;
-    }
-}
+// Several recipes
 
 /// A write that the server applied before it stalled cannot arrive late. A call that finds its
 /// write applied must return after the reconnect (2 s), and not after `late_write_wait` (12 s).
@@ -401,54 +461,4 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
             env.server().end_stall(now);
         }
     });
-}
-
-/// `set` resends its create, and then waits until the late one can no longer arrive. The barrier is
-/// already set during that wait, so the call succeeds even if the timeout cuts it short.
-#[test]
-fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
-    run_with(
-        |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
-        async |env| {
-            let barrier = Barrier::new(&env.client, "/b").unwrap();
-            env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
-
-            let took = timed(&env, async { barrier.set().await.unwrap() }).await;
-
-            assert_eq!(took, SECOND * 5);
-            assert_eq!(barrier.is_set().await, Ok(true));
-        },
-    );
-}
-
-#[test]
-fn cleanup_of_a_late_join_spares_the_clients_next_node() {
-    // The first join creates `/g/me`, and the server stalls before it replies. The join is
-    // cancelled, so the client deletes the node after the reconnect.
-    //
-    // The client keeps checking `/g/me`, in case the stalled create is yet to arrive. Meanwhile,
-    // the program creates `/g/me` again, with `create` or a second `join`. The client must not
-    // mistake this node for the late one and delete it.
-    for is_plain_create in [false, true] {
-        run_with_short_session(async |env| {
-            env.other_client.create("/g", b"").await.unwrap();
-            let join = || Group::new(&env.client, "/g").unwrap().join("me", "address").unwrap();
-            env.disconnect_at_next(OpCode::Create2, Lost::ReplyThenServerStalls);
-            let cancelled_join = join();
-            // Cancel after the create was sent, and before the reconnect at 2 s.
-            env.sleep_ms(100).await;
-            drop(cancelled_join);
-            let _second_join = (!is_plain_create).then(join);
-            // At 8 s, the first node is deleted, but the client still expects late writes.
-            env.sleep_ms(8_000).await;
-            if is_plain_create {
-                env.client.create("/g/me", "address").ephemeral().await.unwrap();
-            }
-            let created = env.czxid("/g/me").unwrap();
-
-            env.sleep_ms(60_000).await;
-
-            assert_eq!(env.czxid("/g/me"), Some(created));
-        });
-    }
 }

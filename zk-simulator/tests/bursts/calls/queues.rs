@@ -1,12 +1,16 @@
 //! The burst table's rows for queues.
 //!
-//! Each `burst` starts one call many times at once. It states how the traffic must grow from a
-//! small burst to a large one, if the calls use one `Shared` path or `Separate` ones. Its closure
-//! gets the result of the `recipe` before it, and a string that is unique per call.
+//! A *burst* starts one call many times at once. A row states how the traffic must grow from a
+//! small burst to a large one. Rows are added in two steps:
 //!
-//! `NodePerCall` means that the traffic is linear, but each call holds an ephemeral node.
-//! `target.calls` is the number of calls that the queue will get.
-//! The traffic of `target.unmetered_client` does not count.
+//! 1. `table.recipe(name, open)` says how to set up a queue that will get `target.calls` calls.
+//!    The traffic of the set-up does not count.
+//! 2. `rows.burst(name, expected, call)` says which call to measure. `call` gets the queue, and a
+//!    string that is unique per call.
+//!
+//! For example, `Shared(Linear)` expects linear growth if all calls use one path, and
+//! `Separate(Linear)` if each has its own. `NodePerCall` is linear too, but each call holds an
+//! ephemeral node.
 //!
 //! A name such as `Queue(exact)` says how the queue is set up:
 //!
@@ -64,92 +68,81 @@ async fn id_queue_with_items(target: &Target, items: usize) -> Fallible<IdQueue>
 
 fn puts(table: &mut Table) {
     let put = async |queue: &Queue, _| require_done(queue.put(ITEM).await?);
-    table.recipe("Queue", async |target| queue_with_items(&target, 0).await).burst("put", &[Shared(Linear)], put);
-    table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, 0).await?.exact())).burst(
-        "put",
-        &[Shared(Linear), Separate(Linear)],
-        put,
-    );
-    table
-        .recipe("Queue(limit)", async |target| {
-            // There is room for every put, so none has to wait.
-            Ok(queue_with_items(&target, 0).await?.limit(target.calls, WhenFull::Wait))
-        })
-        .burst("put", &[Shared(Linear)], put);
-    table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).burst(
-        "put",
+    let rows = table.recipe("Queue", async |target| queue_with_items(&target, 0).await);
+    rows.burst("put", &[Shared(Linear)], put);
+
+    let rows = table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, 0).await?.exact()));
+    rows.burst("put", &[Shared(Linear), Separate(Linear)], put);
+
+    let rows = table.recipe("Queue(limit)", async |target| {
+        // There is room for every put, so none has to wait.
+        Ok(queue_with_items(&target, 0).await?.limit(target.calls, WhenFull::Wait))
+    });
+    rows.burst("put", &[Shared(Linear)], put);
+
+    let rows = table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?));
+    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(1, ITEM).await?));
+
+    let rows =
+        table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?));
+    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?));
+
+    let rows = table.recipe("WorkQueue", async |target| work_queue_with_items(&target, 0).await);
+    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(ITEM).await?)).burst(
+        "put_with_priority",
         &[Shared(Linear)],
-        async |queue, _| require_done(queue.put(1, ITEM).await?),
+        async |queue, _| require_done(queue.put_with_priority(1, ITEM).await?),
     );
-    table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).burst(
-        "put",
-        &[Shared(Linear)],
-        async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?),
-    );
-    table
-        .recipe("WorkQueue", async |target| work_queue_with_items(&target, 0).await)
-        .burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(ITEM).await?))
-        .burst("put_with_priority", &[Shared(Linear)], async |queue, _| {
-            require_done(queue.put_with_priority(1, ITEM).await?)
-        });
-    table.recipe("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact())).burst(
-        "put_all",
-        &[Shared(Linear)],
-        async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?),
-    );
-    table.recipe("IdQueue", async |target| id_queue_with_items(&target, 0).await).burst(
-        "put",
-        &[Shared(Linear)],
-        async |queue, id| require_done(queue.put(&id, ITEM).await?),
-    );
+
+    let rows = table.recipe("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact()));
+    rows.burst("put_all", &[Shared(Linear)], async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?));
+
+    let rows = table.recipe("IdQueue", async |target| id_queue_with_items(&target, 0).await);
+    rows.burst("put", &[Shared(Linear)], async |queue, id| require_done(queue.put(&id, ITEM).await?));
 }
 
 /// Takes from a shared queue are `Superlinear`, because they compete for the same items: `n` calls
 /// make up to `n²` attempts, each of which may list the queue.
 fn takes(table: &mut Table) {
-    table
-        .recipe("Queue", async |target| queue_with_items(&target, target.calls).await)
-        .burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await)
+    let rows = table.recipe("Queue", async |target| queue_with_items(&target, target.calls).await);
+    rows.burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await)
         .burst("take_timeout", &[Shared(Superlinear)], async |queue, _| queue.take_timeout(HOUR).await)
         .burst("try_take", &[Shared(Superlinear)], async |queue, _| queue.try_take().await);
+
     // Taking turns avoids the competition, but each of the `n` takes still lists up to `n` items.
-    table.recipe("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn())).burst(
-        "take",
-        &[Shared(Superlinear)],
-        async |queue, _| queue.take().await,
-    );
-    table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact())).burst(
-        "take",
-        &[Shared(Superlinear), Separate(Linear)],
-        async |queue, _| queue.take().await,
-    );
+    let rows =
+        table.recipe("Queue(in_turn)", async |target| Ok(queue_with_items(&target, target.calls).await?.in_turn()));
+    rows.burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
+
+    let rows = table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact()));
+    rows.burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await);
+
     // The exception: takes are `Linear` if they share a kept child list. See `BACKLOG`.
-    table
-        .recipe("Queue(exact,kept)", async |target| {
-            let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
-            // Create the receipts' parent as a persistent node. The server might delete a container
-            // node during only one of the two bursts, which would distort their comparison.
-            target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
-            // Warm up: a consumer keeps the child list from its second take on.
-            _ = queue.take().await?;
-            _ = queue.take().await?;
-            Ok(queue)
-        })
-        .burst("take", &[Shared(Linear)], async |queue, _| queue.take().await);
-    table
-        .recipe("PriorityQueue", async |target| {
-            let queue = PriorityQueue::new(&target.client, &target.path)?;
-            fill(target.calls, async || queue.put(1, ITEM).await).await?;
-            Ok(queue)
-        })
-        .burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
-    table
-        .recipe("DelayQueue", async |target| {
-            let queue = DelayQueue::new(&target.client, &target.path, wall_clock)?;
-            fill(target.calls, async || queue.put(wall_clock(), ITEM).await).await?;
-            Ok(queue)
-        })
-        .burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
+    let rows = table.recipe("Queue(exact,kept)", async |target| {
+        let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
+        // Create the receipts' parent as a persistent node. The server might delete a container
+        // node during only one of the two bursts, which would distort their comparison.
+        target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
+        // Warm up: a consumer keeps the child list from its second take on.
+        _ = queue.take().await?;
+        _ = queue.take().await?;
+        Ok(queue)
+    });
+    rows.burst("take", &[Shared(Linear)], async |queue, _| queue.take().await);
+
+    let rows = table.recipe("PriorityQueue", async |target| {
+        let queue = PriorityQueue::new(&target.client, &target.path)?;
+        fill(target.calls, async || queue.put(1, ITEM).await).await?;
+        Ok(queue)
+    });
+    rows.burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
+
+    let rows = table.recipe("DelayQueue", async |target| {
+        let queue = DelayQueue::new(&target.client, &target.path, wall_clock)?;
+        fill(target.calls, async || queue.put(wall_clock(), ITEM).await).await?;
+        Ok(queue)
+    });
+    rows.burst("take", &[Shared(Superlinear)], async |queue, _| queue.take().await);
 }
 
 async fn ack(delivery: Option<Delivery>) -> Fallible {
@@ -162,31 +155,29 @@ async fn ack(delivery: Option<Delivery>) -> Fallible {
 /// A take from these queues claims its item with an ephemeral node, hence `NodePerCall`. On a
 /// shared queue, the calls compete as in [`takes`]. `remove` also claims each item that it deletes.
 fn claims(table: &mut Table) {
-    table
-        .recipe("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await)
-        .burst("take+ack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
-            queue.take().await?.ack().await
-        })
-        .burst("take+nack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
-            queue.take().await?.nack().await
-        })
-        .burst("take+requeue_at_tail", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
-            queue.take().await?.requeue_at_tail().await
-        })
-        .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
-        .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await);
-    table
-        .recipe("IdQueue", async |target| id_queue_with_items(&target, target.calls).await)
-        .burst("take+ack", &[Shared(Superlinear)], async |queue, _| queue.take().await?.ack().await)
+    let rows = table.recipe("WorkQueue", async |target| work_queue_with_items(&target, target.calls).await);
+    rows.burst("take+ack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+        queue.take().await?.ack().await
+    })
+    .burst("take+nack", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+        queue.take().await?.nack().await
+    })
+    .burst("take+requeue_at_tail", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| {
+        queue.take().await?.requeue_at_tail().await
+    })
+    .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
+    .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await);
+
+    let rows = table.recipe("IdQueue", async |target| id_queue_with_items(&target, target.calls).await);
+    rows.burst("take+ack", &[Shared(Superlinear)], async |queue, _| queue.take().await?.ack().await)
         .burst("take_timeout+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .burst("try_take+ack", &[Shared(Superlinear)], async |queue, _| ack(queue.try_take().await?).await)
         .burst("remove", &[Shared(Superlinear), Separate(NodePerCall)], async |queue, _| queue.remove("id").await);
 }
 
 fn reads(table: &mut Table) {
-    table
-        .recipe("Queue", async |target| queue_with_items(&target, FEW).await)
-        .burst("peek", &[Shared(Linear)], async |queue, _| queue.peek().await)
+    let rows = table.recipe("Queue", async |target| queue_with_items(&target, FEW).await);
+    rows.burst("peek", &[Shared(Linear)], async |queue, _| queue.peek().await)
         .burst("len", &[Shared(Linear)], async |queue, _| queue.len().await)
         .burst("is_empty", &[Shared(Linear)], async |queue, _| queue.is_empty().await);
 }

@@ -69,6 +69,7 @@ fn whoami_for_each_layer_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Set
     outcomes
 }
 
+/// Runs `whoami` with the given text in each layer, through `zk shell` if the shell line has any.
 fn whoami(zk: &Zk, name: &str, layers: [&str; 4]) -> Outcome {
     let [line, options, variables, properties] = layers;
     let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
@@ -122,6 +123,7 @@ struct TlsServer {
     _server: TestServer,
     zk: Zk,
     ca_file: String,
+    /// A complete TLS configuration with which `zk` can connect to this server.
     working_setting: Setting,
 }
 
@@ -256,24 +258,38 @@ fn properties_on_a_line_of_the_shell_replace_its_options() {
 }
 
 #[test]
-fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
+fn an_unknown_security_variable_is_named_before_any_connection() {
     let zk = Zk::without_server();
 
     // `zk` reads none of these variables, but each looks like a misspelled security setting.
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
-    // `zk` ignores an unknown variable that turns security off, such as `ZK_USE_TLS=0`. But
-    // `ZK_TLS_DISABLED=false` asks for TLS, so it is an error.
+    // "Not disabled" asks for TLS.
     run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
+    // Both variables are unknown. `ZK_AUTH_FILE` is harmless here, because `--auth` would override
+    // it anyway. `ZK_TLSCA` is about TLS, so it is still an error.
+    run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
+}
+
+#[test]
+fn an_unknown_variable_is_ignored_if_it_turns_security_off() {
+    let (_server, zk) = in_memory();
+
+    run_with_env(&zk, "ls", &[("ZK_USE_TLS", "0")]).ok();
+    // In contrast, this one asks for authentication, and there are no credentials.
+    run_with_env(&zk, "ls", &[("ZK_ENABLE_AUTH", "yes")]).fails(exit::USAGE, &["unknown variable"]);
+}
+
+#[test]
+fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
+    let zk = Zk::without_server();
+
     // The option gets the contents of a file instead of its name.
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
     Outcome::of(misplaced).fails(exit::USAGE, &["--auth-file: expected the name of a file"]);
     // The program that wrote a blank file may have failed, so settings may be missing.
     zk.run(&format!("--client-config {} ls", temp_file("blank", b""))).fails(exit::USAGE, &["it has no settings"]);
-    // Both variables are unknown. `ZK_AUTH_FILE` is harmless here, because `--auth` would override
-    // it anyway. `ZK_TLSCA` is about TLS, so it is still an error.
-    run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
     // These two ask for authentication, but provide no credentials.
     let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
     zk.run(&format!("--client-config {config} ls"))
@@ -324,8 +340,4 @@ fn an_ignored_but_harmless_setting_causes_one_warning() {
         assert_eq!(outcome.code, Some(0), "{name}: {outcome}");
         assert_eq!(outcome.stderr.matches("zk: warning: ").count(), 1, "{name}: {outcome}");
     }
-    // An unknown variable is ignored if it turns security off. If it asks for authentication and
-    // there are no credentials, it is an error.
-    run_with_env(&zk, "ls", &[("ZK_USE_TLS", "0")]).ok();
-    run_with_env(&zk, "ls", &[("ZK_ENABLE_AUTH", "yes")]).fails(exit::USAGE, &["unknown variable"]);
 }

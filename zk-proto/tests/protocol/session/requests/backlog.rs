@@ -147,31 +147,25 @@ fn an_acl_is_refused_if_its_auth_entries_could_expand_past_twice_the_frame_limit
     const ENTRY_BYTES: usize = 16;
     const ID_BYTES: usize = 256; // The growth that the session assumes for each entry.
     let logged_bytes_of_two_entries = FIXED_BYTES + 2 * (ENTRY_BYTES + ID_BYTES);
+    let smallest_frame_limit = logged_bytes_of_two_entries / 2;
 
-    #[derive(Debug)]
-    struct Case {
-        entries: usize,
-        limit: usize,
-        is_accepted: bool,
-    }
-    let cases = [
-        Case { entries: 2, limit: logged_bytes_of_two_entries / 2, is_accepted: true },
-        Case { entries: 2, limit: logged_bytes_of_two_entries / 2 - 1, is_accepted: false },
-        // The session checks only ACLs with several `auth` entries, because each entry gets a copy
-        // of the ids. So this one passes, although 26 + 16 + 256 bytes exceed twice the limit.
-        Case { entries: 1, limit: 100, is_accepted: true },
-    ];
-    for case in cases {
-        println!("{case:?}");
-        let Case { entries, limit, is_accepted } = case;
-        let mut pair = Pair::connected_with(config_with(|config| config.limits.send_frame_bytes = limit));
-        let acl = vec![Acl::creator(Perms::ALL); entries];
+    submit_auth_acl(2, smallest_frame_limit).unwrap();
+    submit_auth_acl(2, smallest_frame_limit - 1).unwrap_err();
+}
 
-        let submitted =
-            pair.submit_with(&SetAcl { path: "/a", acl: &acl, version: Version::Any }, 'a', Default::default());
+#[test]
+fn the_expansion_of_a_single_auth_entry_is_not_checked() {
+    // By the formula above, the request would grow to 298 bytes: over twice this limit.
+    let frame_limit = 100;
+    submit_auth_acl(1, frame_limit).unwrap();
+}
 
-        assert_eq!(submitted.is_ok(), is_accepted, "{submitted:?}");
-    }
+/// Submits a `setACL` request with this many `auth` entries to a new session.
+fn submit_auth_acl(entries: usize, frame_limit: usize) -> Result<(), SubmitErrorKind> {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.send_frame_bytes = frame_limit));
+    let acl = vec![Acl::creator(Perms::ALL); entries];
+    let request = SetAcl { path: "/a", acl: &acl, version: Version::Any };
+    pair.submit_with(&request, 'a', Default::default()).map(drop).map_err(|refused| refused.reason)
 }
 
 #[test]
@@ -216,11 +210,15 @@ fn a_transmit_exceeds_its_target_size_by_at_most_one_request() {
         // Let all requests be sent without waiting for replies.
         config.limits.min_in_flight_requests = usize::MAX;
     }));
-    // 40 requests alternate between small borrowed data, which the session copies, and large owned
-    // data, which it does not copy. Then 20 more have owned data.
-    for is_owned in [&[false, true].repeat(20)[..], &[true; 20]].concat() {
-        let data = if is_owned { vec![0; 5000].into() } else { (&[0; 100]).into() };
-        pair.submit(&SetData { path: "/a", data, version: Version::Any }, 'a');
+    // The session copies small borrowed data, but not large owned data. Both count.
+    let small_borrowed = || SetData { path: "/a", data: (&[0; 100]).into(), version: Version::Any };
+    let large_owned = || SetData { path: "/a", data: vec![0; 5000].into(), version: Version::Any };
+    for _ in 0..20 {
+        pair.submit(&small_borrowed(), 'a');
+        pair.submit(&large_owned(), 'a');
+    }
+    for _ in 0..20 {
+        pair.submit(&large_owned(), 'a');
     }
     let link = pair.link_id();
     while let Some(written) = pair.flush_one_transmit(link) {

@@ -132,18 +132,20 @@ fn a_request_before_the_connect_response_is_a_violation() {
 }
 
 #[test]
-fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
+fn a_reply_out_of_order_is_a_violation() {
     let mut harness = Harness::connected();
     harness.send_read(1).unwrap();
     harness.send_read(2).unwrap();
     // Replies must follow the order of the requests, but xid 1 is still unanswered.
     assert!(violation_text(harness.reply(2, Zxid(1))).contains("out of order"));
+}
 
+#[test]
+fn a_reply_with_an_older_zxid_than_the_previous_one_is_a_violation() {
     let mut harness = Harness::connected();
     harness.send_read(1).unwrap();
     harness.send_read(2).unwrap();
     harness.reply(1, Zxid(5)).unwrap();
-    // The zxids in a session's replies must not decrease. The message means: got 4 after 5.
     assert!(violation_text(harness.reply(2, Zxid(4))).contains("got 0x4 after 0x5"));
 }
 
@@ -221,20 +223,21 @@ fn replies_must_agree_with_the_committed_history() {
 
 /// The zxid of a successful write must name a transaction in which the same session wrote the same
 /// path. That catches a server which confirms a write that it never committed.
-///
-/// The checker does not compare the kind of write. So the valid case can use the create of `/a` as
-/// the transaction of a delete, although no real server would answer that way.
 #[test]
 fn the_reply_to_a_write_must_name_its_transaction() {
-    // In the history below, zxid 1 creates `/b`, zxid 2 creates `/a`, and there is no zxid 3.
-    for (zxid, is_valid) in [(2, true), (3, false)] {
+    let check_delete_confirmed_at = |zxid: Zxid| {
         let mut harness = Harness::connected();
+        // In this history, zxid 1 creates `/b`, and zxid 2 creates `/a`.
         harness.checker.oracle = Oracle::with_history("+/b +/a");
         let delete = DeleteRequest { path: Some("/a".into()), version: -1 };
         harness.request(1, OpCode::Delete, &delete).unwrap();
-        let header = ReplyHeader { xid: 1, zxid: Zxid(zxid), err: ErrorCode::Ok };
-        assert_eq!(harness.client_reads(&frame(|out| out.put(&header))).is_ok(), is_valid, "{zxid}");
-    }
+        let header = ReplyHeader { xid: 1, zxid, err: ErrorCode::Ok };
+        harness.client_reads(&frame(|out| out.put(&header)))
+    };
+
+    // Any write of `/a` matches, because the checker does not compare the kind of write.
+    assert!(check_delete_confirmed_at(Zxid(2)).is_ok(), "transaction 2 writes `/a`");
+    assert!(check_delete_confirmed_at(Zxid(3)).is_err(), "there is no transaction 3");
 }
 
 /// A client must close a connection on which it reads nothing for too long, unless its process was
