@@ -4,10 +4,11 @@
 //! [`scenarios`](super::scenarios), which tests the [`Layer`] `Core`. `needs` lists the [`Need`]s
 //! of a scenario, or of all scenarios in the block.
 //!
-//! Most needs are server capabilities, but some only save time. A scenario with
-//! `DefaultServerAndTransport` is not repeated with other servers and transports. One with
-//! `OptInForCpuTime` runs only with a filter or `--include-ignored`. `OptInOnRealServers` means the
-//! same, but only for real servers, which are slow to start.
+//! Most needs are server capabilities, but these only save time:
+//!
+//! * `DefaultServerAndTransport`: the scenario is not repeated with other servers and transports.
+//! * `OptInForCpuTime`: it runs only with a filter or `--include-ignored`.
+//! * `OptInOnRealServers`: the same, but only for real servers, which are slow to start.
 
 use super::{
     Need,
@@ -15,7 +16,7 @@ use super::{
 };
 
 define_scenarios! {
-    // A literal `$`, for the macro that this one defines.
+    // This macro defines `conformance_groups!`, which needs a literal `$` for its own variables.
     $
     create: Core {
         an_ephemeral_node_belongs_to_the_session,
@@ -225,6 +226,7 @@ define_scenarios! {
         a_holder_learns_how_many_numbers_are_left,
         a_lock_without_numbers_goes_by_the_order_of_creation,
         a_writer_without_a_number_downgrades_before_the_waiters,
+        // The default layout gives each item a distinct name. Those of the simple layout collide.
         only_a_queue_with_its_own_names_works_without_numbers,
     }
     barriers: Recipe {
@@ -307,6 +309,7 @@ define_scenarios! {
     partitions: Recipe {
         partitions_are_divided_among_all_and_reassigned_as_members_change,
         a_partition_is_reassigned_only_after_its_release,
+        // A member need not release a partition that it never took with `next`.
         a_partition_that_was_not_taken_is_reassigned_without_asking,
         a_refused_lock_is_reported_and_retried needs [UnmodifiedAcls],
     }
@@ -357,10 +360,13 @@ define_scenarios! {
         many_writes_are_applied_in_order,
         an_operation_that_fails_fails_alone,
         failures_cost_only_their_own_transaction needs [InMemoryServer],
+        // When one transaction times out, the later ones are still sent.
         a_time_limit_ends_a_request_and_the_rest_follows needs [InMemoryServer],
         a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot needs [InMemoryServer],
+        // After an oversized transaction causes a disconnect, the rest is sent one by one.
         writes_go_singly_after_a_transaction_has_cost_the_connection needs [InMemoryServer],
         throttled_writes_are_sent_again_in_their_order needs [InMemoryServer],
+        // Checks the metric `ephemeral_bytes`.
         the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_them needs [InMemoryServer],
     }
     maps: Recipe {

@@ -5,7 +5,8 @@
 //!
 //! Each request, watch event or reconnect becomes a *step*: one line of the run's report. A step at
 //! which a fault can be injected is a *fault point*. For example, the run's [`FaultPlan`] may say:
-//! at request 3 of client 1, lose the reply.
+//! at request 3 of client 1, lose the reply. Each idle period of a client is a fault point too, at
+//! the first heartbeat after a request.
 //!
 //! A run fails if it has too many fault points, which indicates an endless retry loop. A watchdog
 //! also polls the number of steps, to detect a run that has stalled in real time.
@@ -65,6 +66,7 @@ pub(super) struct Step {
     pub(super) context: FaultContext,
     pub(super) fault: Option<Injection>,
     pub(super) description: Description,
+    /// The server's answer, as the report prints it. Empty if there is none yet.
     pub(super) outcome: String,
 }
 
@@ -83,6 +85,7 @@ pub(super) struct LastingFault {
     pub(super) recovered: Duration,
 }
 
+/// An index into `Log::steps`.
 #[derive(Clone, Copy)]
 pub(super) struct StepId(usize);
 
@@ -92,6 +95,7 @@ pub(super) struct Recorded {
     pub(super) fault: Option<Injection>,
 }
 
+/// The state of one run, shared by its servers, the panic hook and the watchdog.
 pub(super) struct Recording {
     plan: FaultPlan,
     /// Whether each client's first connect request is recorded as a fault point. Only
@@ -108,6 +112,7 @@ pub(super) struct Recording {
     /// Counts all steps, even those after a failure, which are not recorded. Outside the mutex, so
     /// that the watchdog can read it without locking `log`.
     activity_count: AtomicU64,
+    /// The start of the run.
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
 }
@@ -134,14 +139,14 @@ impl Log {
     }
 }
 
-/// Tracks a client's idle periods, so that only the first heartbeat of each is a fault point.
+/// Whether a client's next heartbeat is a fault point.
 #[derive(Clone, Copy, Default)]
-enum Activity {
-    /// The client has sent no request yet, or its current idle period is already a fault point.
+enum NextHeartbeat {
+    /// The client has sent no request yet, or its current idle period is already recorded.
     #[default]
-    Idle,
-    /// The first heartbeat after the time `last_request` will begin an idle period.
-    Active { last_request: Duration },
+    Ignored,
+    /// The client has sent a request since its last idle period.
+    BeginsIdlePeriod { last_request: Duration },
 }
 
 #[derive(Default)]
@@ -150,7 +155,7 @@ struct ClientLog {
     /// The fault points so far, by their kind.
     point_counts: [usize; PointKind::ALL.len()],
     has_connected: bool,
-    activity: Activity,
+    next_heartbeat: NextHeartbeat,
 }
 
 impl ClientLog {
@@ -322,24 +327,21 @@ impl Recording {
         // it, for example while setting up logging.
         panics::install_hook();
         let mut log = self.log();
-        let activity = &mut log.client_mut(client).activity;
+        let next_heartbeat = &mut log.client_mut(client).next_heartbeat;
         let (kind, description) = match op {
             // Authentication normally belongs to the handshake, and has no fault points of its own.
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
-                // Each idle period is one fault point, at its first heartbeat. A heartbeat at the
-                // same virtual instant as the last request does not count: the client has not been
-                // idle yet.
-                let begins_idle_period =
-                    matches!(*activity, Activity::Active { last_request } if last_request < self.elapsed());
-                if !begins_idle_period {
+                let NextHeartbeat::BeginsIdlePeriod { last_request } = *next_heartbeat else { return None };
+                // The client has not been idle if no virtual time has passed since its request.
+                if self.elapsed() <= last_request {
                     return None;
                 }
-                *activity = Activity::Idle;
+                *next_heartbeat = NextHeartbeat::Ignored;
                 (PointKind::Idle, Description::of("idle"))
             }
             _ => {
-                *activity = Activity::Active { last_request: self.elapsed() };
+                *next_heartbeat = NextHeartbeat::BeginsIdlePeriod { last_request: self.elapsed() };
                 (PointKind::Request, describe::request(op, body))
             }
         };
@@ -348,7 +350,7 @@ impl Recording {
 
     /// Returns whether the next heartbeat of a client is a fault point.
     pub(super) fn is_next_heartbeat_fault_point(&self, client: usize) -> bool {
-        matches!(self.log().client_mut(client).activity, Activity::Active { .. })
+        matches!(self.log().client_mut(client).next_heartbeat, NextHeartbeat::BeginsIdlePeriod { .. })
     }
 
     /// Records a watch event, and returns the fault to inject before it, if any.

@@ -58,10 +58,9 @@ fn diff_reports_counters_that_are_behind_and_mirror_advances_them() {
     let diff_with_other = format!("diff /old /new --other {}", server.connect_string());
 
     // Each counter of the copy equals the number of copied children: 3 for `log`, and 0 for `ids`.
-    // Without `--other`, `diff` reports only `log`, whose next number would sort before the
-    // existing `e-0000000005`. With `--other`, it reports every counter below the source's, even
-    // though the option names the same server here.
+    // A plain `diff` reports only `log`, whose next child would sort before `e-0000000005`.
     zk.run("diff /old /new").exits_with(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
+    // With `--other`, even for the same server, it reports every counter below the source's.
     zk.run(&diff_with_other).exits_with(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     // `diff` prints `source -> copy`, whereas a dry run prints the copy's `before -> after`.
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
@@ -113,8 +112,8 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
 
         stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
         // Because of those changes, `export` notes that an import does not restore data versions.
-        zk.run_with_stdin("import /imported", on_keeper.run("export --acl --no-counters /old").ok_with_version_note())
-            .ok();
+        let export = on_keeper.run("export --acl --no-counters /old").ok_with_version_note();
+        zk.run_with_stdin("import /imported", export).ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
         zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
@@ -124,6 +123,7 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         }
         assert_eq!(on_keeper.ok("acl get /copy"), "world:anyone:cdrwa\n");
         assert_eq!(zk.ok("create -s /new/log/e-"), "/new/log/e-0000000006\n");
+
         // That create has raised the counter to 7. Delete the child, so that mirroring back to
         // Keeper has to advance the counter without it.
         zk.ok("rm /new/log/e-0000000006");
@@ -134,22 +134,25 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
 
 #[test]
 fn quotas_are_compared_and_copied_with_their_protection() {
-    let [(_old, zk), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
+    let (_old, zk) = server_with_super_user_and_quotas();
+    let (new, on_new) = server_with_super_user_and_quotas();
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");
     // Protect the quota. Without the permission `a`, this user cannot change the ACL back.
     zk.set_irreversible_acl("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
+
+    // With `--no-quotas`, the copy has none. `diff` shows the source's in ZooKeeper's own format.
     stderr_of_success(zk.run(&format!("mirror {trees} --no-quotas")));
-    // The source has a quota, shown in ZooKeeper's own format, and the copy has none.
     let difference = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";
     zk.run(&format!("diff {trees}")).exits_with(exit::CONFLICT, difference, &[]);
 
+    // By default, `mirror` copies the quota and the ACL of its node.
     stderr_of_success(zk.run(&format!("mirror {trees}")));
-
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
+
     // Raise the source's quota to 3 nodes, and add a third node. `mirror` must copy both changes,
     // although the target's quota is still 2. Both quota nodes are read-only, so only the super
     // user can change them.
@@ -157,8 +160,13 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     zk.ok("create /app/jobs/y");
     stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror {trees}")));
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
-    // With the chroot `/app/jobs`, that node would be copied to the target's root. A root cannot
-    // have a quota. So `mirror` refuses before it copies anything.
+
+    assert_mirror_refuses_a_quota_on_the_root(&zk);
+}
+
+/// Mirrors `/app/jobs`, which has a quota, to the root of an empty server. A root cannot have a
+/// quota, so `mirror` must refuse before it copies anything.
+fn assert_mirror_refuses_a_quota_on_the_root(zk: &Zk) {
     let (empty, _) = in_memory();
     zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
         .fails(exit::USAGE, &["--no-quotas"]);

@@ -3,6 +3,9 @@
 //! In `plain`, a take deletes the item's node. In `work`, a take only reserves the item, and the
 //! consumer acknowledges it later.
 //!
+//! A [`Task`] is a simulated process with its client. Its `count` increments a coverage counter,
+//! which shows that a run has exercised a case.
+//!
 //! Each item has unique data, such as `<3-17>` for an item of process 3. So the committed history
 //! shows how often it was put, and which session deleted it.
 //!
@@ -79,7 +82,7 @@ enum TakeOutcome<T> {
     Cancelled,
 }
 
-/// What a queue workload records about all its processes, and how it paces their takes.
+/// Paces and runs the takes of all processes, and records what the final checks need.
 #[derive(Default)]
 struct ProcessRecords {
     /// Whether consumers let items pile up, and then all take at once.
@@ -146,27 +149,30 @@ impl ProcessRecords {
                 until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
         };
-        let outcome = match finished.transpose()? {
-            Some(Some(item)) => TakeOutcome::Got(item),
-            Some(None) if matches!(attempt, Attempt::Try) => TakeOutcome::NoItem,
-            Some(None) => TakeOutcome::TimedOut,
-            None => TakeOutcome::Cancelled,
+        let Some(result) = finished else {
+            if matches!(attempt, Attempt::Cancel(_)) {
+                task.count(counter::TAKE_CANCELLED);
+            }
+            return Ok(TakeOutcome::Cancelled);
         };
-        match (&outcome, attempt) {
-            (TakeOutcome::Got(_), Attempt::Try) => task.count(counter::TRY_SUCCEEDED),
-            (TakeOutcome::NoItem, _) => task.count(counter::TRY_GOT_NOTHING),
-            (TakeOutcome::TimedOut, _) => task.count(counter::TIMED_OUT),
-            (TakeOutcome::Cancelled, Attempt::Cancel(_)) => task.count(counter::TAKE_CANCELLED),
-            (TakeOutcome::Got(_) | TakeOutcome::Cancelled, _) => {}
+        match (result?, attempt) {
+            (Some(item), Attempt::Try) => {
+                task.count(counter::TRY_SUCCEEDED);
+                Ok(TakeOutcome::Got(item))
+            }
+            (Some(item), _) => Ok(TakeOutcome::Got(item)),
+            (None, Attempt::Try) => {
+                task.count(counter::TRY_GOT_NOTHING);
+                Ok(TakeOutcome::NoItem)
+            }
+            (None, _) => {
+                task.count(counter::TIMED_OUT);
+                Ok(TakeOutcome::TimedOut)
+            }
         }
-        Ok(outcome)
     }
 }
 
-/// # Queues
-///
-/// A `Task` is a simulated process with its client. `count` increments a coverage counter, which
-/// shows that a run has exercised a case.
 impl Task {
     /// Returns whether the client still takes items: until `Phase::Leaving` begins, or the client
     /// has ended.
@@ -207,6 +213,7 @@ impl Task {
             Some(Ok(Put::Done)) => self.count("put"),
             Some(Ok(Put::Unknown)) => self.count(counter::PUT_UNKNOWN),
             Some(Ok(Put::Full)) => self.count("put refused: full"),
+            // `Put` is non-exhaustive.
             Some(Ok(_)) => {}
             // Fails the run, unless the client has ended or such a refusal explains the error.
             Some(Err(error)) => self.check_error(&scope, error),
