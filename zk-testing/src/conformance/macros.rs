@@ -91,7 +91,7 @@ macro_rules! conformance_settings {
 /// ```
 ///
 /// The list after a name holds its *needs*: the features that it requires of a setting. A group's
-/// list also has its layer, here `Recipe`, which these macros treat as one more need.
+/// list also names the *layer* that it tests, here `Recipe`, which counts as one more need.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_group {
@@ -116,7 +116,7 @@ macro_rules! conformance_group {
 /// For example, `Memory [Recipe] [Ensemble] { … }` expands to nothing: the scenario needs an
 /// ensemble, and `Memory` has none. The first list has the layer and needs of the scenario's group,
 /// and the second its own needs. The macro joins them, checks the first need, and calls itself with
-/// the rest.
+/// the rest. The first rule that matches applies, and `=> {}` excludes the scenario.
 ///
 /// `Suite` selects its scenarios at run time instead. A test checks that both selections agree.
 #[doc(hidden)]
@@ -127,54 +127,55 @@ macro_rules! conformance_if_for {
         $crate::conformance_if_for! { $setting [$($group_needs)* $($need)*] $body }
     };
 
+    // These settings select the same scenarios as another one, but run them on their own server.
+    (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
+    // Like `MemoryBySingleBytes`, these two are too slow to count as a `FastConnection`.
+    (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
+    (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
+
     // `MemoryByIo` runs exactly the scenarios that need a `Resolver`, whatever else they need.
     (MemoryByIo [Resolver $($rest:ident)*] { $($body:tt)* }) => { $($body)* };
+    (MemoryByIo [$need:ident $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { MemoryByIo [$($rest)*] $body }
+    };
     (MemoryByIo [] $body:tt) => {};
-    // In other settings, the scenario runs if no need has excluded it.
-    ($setting:ident [] { $($body:tt)* }) => { $($body)* };
+    ($other:ident [Resolver $($rest:ident)*] $body:tt) => {};
 
-    // Each rule below drops the scenarios with one need from one setting, usually because the
-    // setting lacks that feature. Three needs only avoid redundant runs. A scenario marked
-    //
-    // * `InMemoryServer` runs only in `Memory`, although other settings are in memory too.
-    // * `DefaultServerAndTransport` runs only in `Memory` and `Real`.
-    // * `Recipe` is not repeated on 3.8, nor with the bytes split into pieces, since recipes do no
-    //   IO themselves.
-    (Memory [Ensemble $($rest:ident)*] $body:tt) => {};
-    (Memory [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory [Resolver $($rest:ident)*] $body:tt) => {};
+    // Only `Real` has an ensemble and throttles requests.
+    (Real [Ensemble $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { Real [$($rest)*] $body }
+    };
+    (Real [Throttling $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { Real [$($rest)*] $body }
+    };
+    ($other:ident [Ensemble $($rest:ident)*] $body:tt) => {};
+    ($other:ident [Throttling $($rest:ident)*] $body:tt) => {};
 
-    (Real [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (Real [Resolver $($rest:ident)*] $body:tt) => {};
+    // To avoid redundant runs, `InMemoryServer` scenarios run only in `Memory`.
+    (Memory [InMemoryServer $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { Memory [$($rest)*] $body }
+    };
+    ($other:ident [InMemoryServer $($rest:ident)*] $body:tt) => {};
 
+    // Likewise, `DefaultServerAndTransport` scenarios run only in `Memory` and `Real`.
+    (Memory [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { Memory [$($rest)*] $body }
+    };
+    (Real [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { Real [$($rest)*] $body }
+    };
+    ($other:ident [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
+
+    // Recipes are not repeated on 3.8. They do no IO themselves, so they skip split bytes too.
     (Memory38 [Recipe $($rest:ident)*] $body:tt) => {};
-    (Memory38 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
-    (Memory38 [Ensemble $($rest:ident)*] $body:tt) => {};
-    (Memory38 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory38 [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (Memory38 [Resolver $($rest:ident)*] $body:tt) => {};
-
     (MemoryBySingleBytes [Recipe $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [FastConnection $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [Ensemble $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [Throttling $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (MemoryBySingleBytes [Resolver $($rest:ident)*] $body:tt) => {};
 
-    (Memory35 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
-    (Memory35 [Ensemble $($rest:ident)*] $body:tt) => {};
-    (Memory35 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory35 [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (Memory35 [Resolver $($rest:ident)*] $body:tt) => {};
+    // Features that a setting lacks.
+    (MemoryBySingleBytes [FastConnection $($rest:ident)*] $body:tt) => {};
+
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
     (Memory35 [NewerReadOps $($rest:ident)*] $body:tt) => {};
 
-    (Memory34 [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
-    (Memory34 [Ensemble $($rest:ident)*] $body:tt) => {};
-    (Memory34 [Throttling $($rest:ident)*] $body:tt) => {};
-    (Memory34 [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (Memory34 [Resolver $($rest:ident)*] $body:tt) => {};
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
     (Memory34 [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
@@ -183,11 +184,6 @@ macro_rules! conformance_if_for {
     (Memory34 [ConfigurationNode $($rest:ident)*] $body:tt) => {};
     (Memory34 [NoDisconnectOnUnsupportedOp $($rest:ident)*] $body:tt) => {};
 
-    (MemoryKeeper [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [Ensemble $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [Throttling $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [InMemoryServer $($rest:ident)*] $body:tt) => {};
-    (MemoryKeeper [Resolver $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
@@ -198,14 +194,10 @@ macro_rules! conformance_if_for {
     (MemoryKeeper [NullData $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [UnmodifiedAcls $($rest:ident)*] $body:tt) => {};
 
-    // The remaining settings reuse the rules of another setting, but keep their own server.
-    (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
-    // Like `MemoryBySingleBytes`, these two are too slow to count as a `FastConnection`.
-    (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
-    (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
-
     // The first need does not exclude the scenario: checks the rest.
     ($setting:ident [$need:ident $($rest:ident)*] $body:tt) => {
         $crate::conformance_if_for! { $setting [$($rest)*] $body }
     };
+    // No need has excluded the scenario, so it runs.
+    ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 }

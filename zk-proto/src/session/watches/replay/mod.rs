@@ -28,11 +28,14 @@ use crate::{Instant, Zxid, code::OpCode, session::requests::entry::Internal};
 use scan::ReplayCursor;
 
 /// An encoded `setWatches` request, waiting to be sent or resent.
+///
+/// Besides the replay, the session uses `setWatches` to set a single one-shot watch that the server
+/// lacks. If throttled, both kinds are resent in the same way.
 #[derive(Debug)]
 pub(in crate::session) struct ReplayFrame {
     /// `SetWatches2` if there are persistent watches, otherwise `SetWatches`.
     pub(in crate::session) op: OpCode,
-    /// `Internal::SetWatches` for the replay. Any other value means a request for one watch.
+    /// `Internal::SetWatches` only if the frame is part of the replay.
     pub(in crate::session) purpose: Internal,
     /// The encoded bytes, in chunks.
     pub(in crate::session) frame: Box<[Bytes]>,

@@ -46,21 +46,20 @@ impl ClaimedItem<'_> {
     }
 
     /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction may have been
-    /// applied, or may still be. `outcome` has the last attempt's result, and whether any attempt
-    /// lost its reply.
+    /// applied, or may still be. `tracker` knows whether a server may have stalled with a copy.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,
-        outcome: TentativeResult,
+        tentative: TentativeResult,
     ) -> Result<Settled, Error> {
-        let TentativeResult { result, has_lost_reply } = outcome;
+        let TentativeResult { result, has_lost_reply } = tentative;
         // `Gone` means that another client deleted the item while the claim remained. It is final,
         // because every copy of the transaction needs the item.
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // The failure is final if no server has stalled. After a stall, it is final only if the
-        // item still exists (no copy was applied) and the claim is lost (no future copy can be).
+        // Without a stall, the failure is final. After one, the tracker runs this check: the claim
+        // must be lost (no future copy can succeed), and the item still exist (none has so far).
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
         let is_late_copy_ruled_out =
             || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
