@@ -42,13 +42,13 @@ impl Store {
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let may_wait = when_full == WhenFull::Wait;
-        // The cached count of foreign children may be stale, and make the queue look full. That
-        // only delays a waiting producer, but any other would wrongly return `Put::Full`.
         let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if waits_by_stat {
                 self.has_room_by_stat(self.stat().await?, limit).await
             } else {
+                // Uses no cached count: a stale one could make the queue look full, and fail a
+                // producer that does not wait.
                 self.has_fewer_entries_than(limit).await
             }
         };
@@ -61,7 +61,7 @@ impl Store {
         if has_room || !may_wait {
             return Ok(has_room);
         }
-        // The queue is full, and the caller wants to wait. Each round sets a new watch.
+        // Each round sets a new watch. Without a persistent one, the producer waits by list.
         loop {
             let watcher = if waits_by_stat { self.add_persistent_watch().await? } else { None };
             let has_room = match watcher {
@@ -134,10 +134,10 @@ impl Store {
         if children < limit {
             return Ok(true);
         }
-        let cached_count = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock_count = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
         // Reuse the cached count if no child has changed since (same `pzxid`), or if it is recent.
-        let reusable = cached_count()
+        let reusable = lock_count()
             .filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
         if let Some(foreign) = reusable {
             let entries = children.saturating_sub(foreign.children);
@@ -145,7 +145,7 @@ impl Store {
         }
         // If `count_children` cannot list the queue, it assumes that all `children` are entries.
         let counts = self.count_children(children).await?;
-        *cached_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
+        *lock_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
         Ok(counts.entries < limit)
     }
 }

@@ -74,11 +74,11 @@ impl Store {
             let Some(Found { data, stat }) = found.filter(is_published) else {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             };
-            // Read all settings, so that a damaged release does not become current.
-            let Some(settings) = retries.retry_step(|| read_settings(&self.client, &path)).await? else {
+            // Reading all settings verifies the release: the inner error means that it is unusable.
+            let Some(verified) = retries.retry_step(|| read_settings(&self.client, &path)).await? else {
                 return Ok(timed_out());
             };
-            if settings.is_err() {
+            if verified.is_err() {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
 
@@ -118,18 +118,24 @@ impl Store {
                 None => return Ok(TIMED_OUT),
             }
         }
-        if let Some(pointer) = pointer {
-            return Ok(PointerCheck::AsExpected(PointerState::Known(PriorState::present(&pointer.stat))));
-        }
-        // The caller will create the pointer. If that reply is lost, it compares the parent's
-        // `Stat` with this one to see whether a child was created.
+        let state = match pointer {
+            Some(pointer) => Some(PointerState::Known(PriorState::present(&pointer.stat))),
+            None => self.prepare_missing_pointer(retries).await?,
+        };
+        Ok(state.map_or(TIMED_OUT, PointerCheck::AsExpected))
+    }
+
+    /// Ensures that the pointer's parent exists, and records its `Stat`. If the reply to the
+    /// pointer's create is lost, comparing `Stat`s shows whether a child was created.
+    async fn prepare_missing_pointer(&self, retries: &RetryLoop<'_>) -> Result<Option<PointerState>, Error> {
+        let Self { client, paths, .. } = self;
         let stat_parent = || async {
             // Creating `<root>/releases` also creates `root`, the parent of the pointer.
             ensure_container(client, &paths.releases, self.acl.as_deref()).await?;
             client.exists(&paths.root).resend().await
         };
-        let Some(parent) = retries.retry_step(stat_parent).await? else { return Ok(TIMED_OUT) };
-        Ok(PointerCheck::AsExpected(match parent {
+        let Some(parent) = retries.retry_step(stat_parent).await? else { return Ok(None) };
+        Ok(Some(match parent {
             Some(stat) => PointerState::Known(PriorState::Absent(ChildListState::of(&stat))),
             None => PointerState::ParentDeleted,
         }))

@@ -1,4 +1,8 @@
 //! Simulated processes: groups of tasks and clients that `explore` crashes and pauses together.
+//!
+//! Each task of a process, including the driver of each client, runs inside
+//! `Lifecycle::run_while_alive`. That stops polling the task during a pause, and for good once the
+//! process ends.
 
 use std::{
     future::{pending, poll_fn},
@@ -33,10 +37,11 @@ impl Cluster {
     ///
     /// `program` gets a handle of this cluster. All clients and [tasks](Self::spawn) that `program`
     /// starts belong to the process, whichever handle it uses. Tasks of `tokio::spawn` do not: they
-    /// keep running in a pause and after a crash, until they await a client of the process.
+    /// keep running in a pause and after a crash, until they await a client of the process. Such a
+    /// call waits for the pause to end, or forever after a crash.
     ///
-    /// `explore` fails if no process with this `name` starts a client, because it can inject faults
-    /// only at a client's requests.
+    /// `explore` can inject faults only at a client's requests. So it fails the test if no process
+    /// with this `name` starts a client.
     ///
     /// A crash drops the process's futures. Its clients send nothing more, not even a close
     /// request, so their sessions remain until they expire. The same happens when `program` returns
@@ -56,6 +61,8 @@ impl Cluster {
             loop {
                 let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
                 let _exit = ExitGuard(&lifecycle);
+                // `async` defers the call until `PROCESS` is set, because `program` may start
+                // clients before it returns its future.
                 let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
                 let until_crash = lifecycle.run_while_alive(running, Duration::ZERO);
                 if let Some(output) = PROCESS.scope(lifecycle.clone(), until_crash).await {
@@ -100,22 +107,23 @@ pub(super) struct Lifecycle {
 struct State {
     paused_until: Option<Instant>,
     has_ended: bool,
-    tasks: Vec<Waker>,
+    /// One waker for each task of the process.
+    wakers: Vec<Waker>,
 }
 
 impl Lifecycle {
     pub(super) fn pause(&self, time: Duration) {
         let mut state = self.state();
         state.paused_until = Some(Instant::now() + time);
-        // An idle driver skips its heartbeats, and its session cannot expire meanwhile. Waking it
-        // ends the skipping (see `io::drive`), so that the session can expire during the pause.
-        state.tasks.iter().for_each(Waker::wake_by_ref);
+        // As a shortcut, the simulation keeps an idle client's session alive without heartbeats,
+        // until its driver is woken. Wake it, so that the session can expire during the pause.
+        state.wakers.iter().for_each(Waker::wake_by_ref);
     }
 
     pub(super) fn end(&self) {
         let mut state = self.state();
         state.has_ended = true;
-        state.tasks.drain(..).for_each(Waker::wake);
+        state.wakers.drain(..).for_each(Waker::wake);
     }
 
     /// Returns whether the process is paused or has ended.
@@ -137,10 +145,10 @@ impl Lifecycle {
             if state.has_ended {
                 return Poll::Ready(None);
             }
-            // One task polls this future throughout, and `tasks` keeps its waker until the end.
+            // One task polls this future throughout, so its waker is registered only once.
             if !is_registered {
                 is_registered = true;
-                state.tasks.push(cx.waker().clone());
+                state.wakers.push(cx.waker().clone());
             }
             let resume_at = state.paused_until.map(|end| end + resume_delay);
             drop(state);

@@ -26,6 +26,7 @@ fn write_encrypted_file(name: &str, pem: &str, command: &str) -> String {
 #[test]
 fn options_override_variables_which_override_properties() {
     let server = TestServer::builder().sasl_user("bob", "hunter2").sasl_user("ann", "hunter3").start().unwrap();
+    // Bob's login is in the JAAS section `Other`, which the property `clientconfig` selects.
     let jaas =
         temp_file("bob.jaas", format!("Other {{ {DIGEST_LOGIN_MODULE} username=bob password=hunter2; }};").as_bytes());
     let properties = format!(
@@ -33,11 +34,11 @@ fn options_override_variables_which_override_properties() {
         server.connect_string()
     );
     let config = temp_file("kafka.properties", properties.as_bytes());
-    // An empty `ZK_SERVERS` counts as unset, so the servers come from `zookeeper.connect`.
+
+    // With an empty `ZK_SERVERS`, the servers come from `zookeeper.connect`.
     let zk = Zk::on("");
     let config_and_jaas = format!("--client-config {config} --jaas {jaas}");
     let ann_variables = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
-    let create = format!("create /a {}", "x".repeat(300));
     let whoami =
         |options: &str, variables: &[(&str, &str)]| run_with_env(&zk, &format!("{options} whoami"), variables).ok();
 
@@ -49,6 +50,7 @@ fn options_override_variables_which_override_properties() {
     assert!(zk.run_with_stdin(&format!("{config_and_jaas} shell"), "whoami\n").ok().contains("sasl: bob\n"));
 
     // `jute.maxbuffer` applies, unless `--max-size` overrides it.
+    let create = format!("create /a {}", "x".repeat(300));
     zk.run(&format!("{config_and_jaas} {create}")).fails(exit::ERROR, &["the limit is"]);
     zk.ok(&format!("{config_and_jaas} --max-size 1k {create}"));
     // This ACL comes from `zookeeper.set.acl=true`.
@@ -113,30 +115,33 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     ["bob", "ann", "zk/localhost"].iter().for_each(|name| kdc.add(name, Duration::from_secs(3600)).unwrap());
     let keytab = kdc.keytab("all.keytab", &["ann", "bob", "zk/localhost"]).unwrap();
     let server = Builder::new().kerberos(&kdc, "zk/localhost", &keytab).required_sasl().start().unwrap();
+
+    // Put a ticket for ann into a cache. Bob will log in with the keytab instead.
     let cache = kdc.directory().join("cache").display().to_string();
     let kinit =
         Command::new("kinit").args(["-c", &cache, "-k", "-t"]).arg(&keytab).arg("ann").envs(kdc.environment()).status();
     assert!(kinit.unwrap().success());
+
     let jaas = |name, options: String| {
-        temp_file(
-            name,
-            format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};").as_bytes(),
-        )
+        let section = format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};");
+        temp_file(name, section.as_bytes())
     };
     let by_keytab = jaas("keytab.jaas", format!("useKeyTab=true keyTab={keytab:?} principal=\"bob@EXAMPLE.COM\""));
     let by_cache = jaas("cache.jaas", format!("useTicketCache=true ticketCache={cache:?}"));
+
     let zk = Zk::on(format!("localhost:{}", server.port()));
     let krb5_conf = kdc.configuration().display().to_string();
-    let run_with_kerberos = |jaas: &str, properties: &str, cache: &str, command: &str| {
+    let run_with_kerberos = |jaas: &str, properties: &str, default_cache: &str, command: &str| {
         let config = temp_file("kerberos.properties", properties.as_bytes());
         run_with_env(
             &zk,
             &format!("--jaas {jaas} --client-config {config} {command}"),
-            &[("KRB5_CONFIG", &krb5_conf), ("KRB5CCNAME", cache)],
+            &[("KRB5_CONFIG", &krb5_conf), ("KRB5CCNAME", default_cache)],
         )
     };
     let service_name_property = "zookeeper.sasl.client.username=zk";
 
+    // Three ways to name the server's principal.
     for properties in [
         service_name_property,
         "zookeeper.server.principal=zk/localhost",
@@ -150,8 +155,6 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     run_with_kerberos(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami")
         .fails(exit::NO_AUTH, &["zookeeper@localhost"]);
     // A child command still sees the user's own ticket cache.
-    assert_eq!(
-        run_with_kerberos(&by_keytab, service_name_property, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(),
-        cache
-    );
+    let child = run_with_kerberos(&by_keytab, service_name_property, &cache, "lock /a -- printenv KRB5CCNAME");
+    assert_eq!(child.ok().trim(), cache);
 }

@@ -1,9 +1,9 @@
 //! Prints a tree from a server's files in the format of `zk import`: `snapshot --export`.
+//!
+//! A node's *counter* is the number of its next sequential child. The export includes it only with
+//! `--counters`. Otherwise it may *lag* after an import, so that the node reuses sequence numbers.
 
-use zk_proto::{
-    Zxid,
-    storage::{Node, Owner, Tree},
-};
+use zk_proto::storage::{Node, Owner, Tree};
 
 use super::Snapshot;
 use crate::{
@@ -19,10 +19,6 @@ use crate::{
         unexported::Unexported,
     },
 };
-
-/// A node's *counter*, the number of its next sequential child, is computed from its `Stat`. That
-/// needs a correction on ClickHouse Keeper, but this command reads only ZooKeeper's files.
-const NO_KEEPER_CORRECTION: Option<Zxid> = None;
 
 impl Snapshot {
     /// Runs `--export`: prints the subtree at the path `self.below` as a JSON array, then warns
@@ -72,7 +68,7 @@ impl Snapshot {
                 continue;
             }
             let acl = if with_acl { node.acl.as_deref() } else { None };
-            let counter = self.counters.then(|| Counter::new(&node.client_stat(), NO_KEEPER_CORRECTION).next_number());
+            let counter = self.counters.then(|| counter_of(node));
             report.import_problems.add(path, node.data.as_deref(), acl, counter);
             report.add_exported(tree, path, node);
 
@@ -91,9 +87,10 @@ impl Snapshot {
         if ephemerals > 0 {
             note(format_args!("zk: {ephemerals} ephemeral nodes were left out"));
         }
-        // Without `--counters`, an imported node may hand out a sequence number a second time.
-        let lagging_counters = if self.counters { None } else { Some(find_lagging_counters(report.exported)) };
-        report.import_problems.warn(lagging_counters);
+        let omits_counters = !self.counters;
+        let counter_lags = omits_counters.then(|| find_lagging_counters(report.exported));
+        // Warns of the import's limits, and also of `counter_lags` if there are any.
+        report.import_problems.warn(counter_lags);
         // An export omits node versions and quotas, which matters only for a backup. `--no-acl`
         // without `--counters` suggests that the user wants just the data.
         let looks_like_backup = !self.no_acl || self.counters;
@@ -116,7 +113,7 @@ struct ExportReport<'a> {
     containers_and_ttls: usize,
     /// The nodes that were skipped because the snapshot lacks their ACL.
     without_acl: Vec<&'a str>,
-    /// Simulates an import, to predict problems such as oversized nodes and skipped counters.
+    /// Simulates an import, to find the nodes and counters that exceed its default limits.
     import_problems: ImportForecast<'a>,
     /// State that the export format cannot express.
     versions_and_quotas: Unexported,
@@ -151,14 +148,22 @@ impl<'a> ExportReport<'a> {
     }
 }
 
+fn counter_of(node: &Node) -> u32 {
+    // Only ClickHouse Keeper needs this argument, and these files are ZooKeeper's.
+    let keeper_zxid = None;
+    Counter::new(&node.client_stat(), keeper_zxid).next_number()
+}
+
 /// Finds the nodes whose counter would be too low after an import. The returned `LagFinder` holds
 /// the result.
 fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     // `LagFinder` needs the nodes in depth-first order.
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
-    let mut finder = LagFinder::of_source(NO_KEEPER_CORRECTION);
+    let mut finder = LagFinder::default();
+    // Assume an import into a new tree, where none of the nodes exists yet.
+    let existing_copy = None;
     for (path, node) in nodes {
-        finder.visit_uncopied(path, &node.client_stat());
+        finder.visit(path, &node.client_stat(), existing_copy);
     }
     finder
 }

@@ -74,15 +74,15 @@ impl Mirror {
         let is_new = matches!(entry, Entry::Vacant(_));
         let stored = match entry {
             Entry::Vacant(place) => {
-                // A node that the scope hides is still stored, as the parent of its children.
-                let mut is_visible = self.scope.shows(path);
+                // A node outside the scope is stored too, as the parent of its children.
+                let is_in_scope = self.scope.shows(path);
                 // While the removal of `/old` is delayed, hide `/new`, so that callers see both
                 // changes at once. Do not hide a recreated node: callers already see its path.
-                if is_visible && !replaces_visible_node && self.removals.is_any_waiting() {
+                let is_delayed = is_in_scope && !replaces_visible_node && self.removals.is_any_waiting();
+                let is_visible = is_in_scope && !is_delayed;
+                if is_delayed {
                     self.removals.show_after_wait(path);
-                    is_visible = false;
-                }
-                if is_visible {
+                } else if is_visible {
                     self.changed.push(path.clone());
                 }
                 place.insert(StoredNode::new(Arc::new(node), is_visible))
@@ -103,7 +103,6 @@ impl Mirror {
             return;
         }
         match ChildList::of(stored, is_new, &stat, self.watch_mode, resync_id) {
-            // The two most common cases precede the scope check, which may call a user's filter.
             ChildList::HasRecursiveWatch => {}
             ChildList::EmptyFromStart => {
                 // If an event arrived while the read was in flight, wait for the resent read.
@@ -111,6 +110,7 @@ impl Mirror {
                     stored.list.mark_listed(Some(&stat), resync_id);
                 }
             }
+            // This check may call a user's filter, so the two most common cases above skip it.
             _ if !self.scope.includes_children_of(path) => {}
             ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),

@@ -13,12 +13,8 @@
 //!   a cache with neither, so `/old` stays until that read is answered. A read that may add a node
 //!   is an *addition*. It is *awaited* if a removal waits for it.
 //!
-//! The life of a read:
-//!
-//! 1. A `queue_*` method queues it, and `take_next` puts it in flight.
-//! 2. When the reply arrives, `end_flight` is called. If the read was lost, only `requeue` follows.
-//! 3. `end_addition` and `stop_blocking_resync` release what has waited for the read.
-//! 4. An outdated read returns to the queue with `requeue`. Any other ends with `remove_if_done`.
+//! A `queue_*` method queues a read, and `take_next` puts it in flight. The methods that take a
+//! [`PendingRead`] are the steps of `Mirror::handle_answer`, which handles the reply.
 
 use std::{fmt, sync::Arc};
 
@@ -43,8 +39,7 @@ pub(crate) struct PendingRead {
 pub(super) struct PendingReads {
     table: ReadTable,
     resync_id: u32,
-    /// Counts only reads that have sent a request.
-    in_flight: usize,
+    requests_in_flight: usize,
     /// How many reads the current resync still waits for.
     resync_blockers: usize,
     pub(super) additions: Additions,
@@ -67,7 +62,7 @@ impl PendingReads {
         Self {
             table: ReadTable::new(hash_key),
             resync_id: 0,
-            in_flight: 0,
+            requests_in_flight: 0,
             resync_blockers: 0,
             additions: Additions::default(),
         }
@@ -78,7 +73,7 @@ impl PendingReads {
     }
 
     pub(super) fn in_flight(&self) -> usize {
-        self.in_flight
+        self.requests_in_flight
     }
 
     pub(super) fn has_all_resync_replies(&self) -> bool {
@@ -102,8 +97,8 @@ impl PendingReads {
         self.resync_blockers = self.table.len();
     }
 
-    /// Queues a read because the node has changed. If that read is in flight, `schedule` marks it
-    /// as outdated instead. `may_add_node` makes the read an addition.
+    /// Queues a read because the node has changed. If that read is in flight, marks it as outdated
+    /// instead. `may_add_node` makes the read an addition.
     pub(super) fn queue_for_change(
         &mut self,
         path: Arc<str>,
@@ -141,8 +136,7 @@ impl PendingReads {
         let index = self.table.find_or_insert(path, read_kind);
         let Some(entry) = self.table.at(index) else { return };
         // A `cause` that predates the resync will be resent, and only its next reply counts.
-        let is_cause_current = cause.resync_id == self.resync_id;
-        if cause.follow_ups_block_resync && is_cause_current {
+        if cause.follow_ups_block_resync && cause.resync_id == self.resync_id {
             entry.block_resync(&mut self.resync_blockers);
         }
         // Any follow-up may find a new node, so it is an addition.
@@ -171,7 +165,8 @@ impl PendingReads {
     }
 
     /// Takes the next read to send. A read of a node that an event has reported as deleted needs no
-    /// request. `Mirror::take_reads` sets `force_request` if it needs the round trip anyway.
+    /// request. `force_request` sends one anyway, so that the other events of the deleting
+    /// transaction arrive before the node is removed.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
@@ -182,7 +177,7 @@ impl PendingReads {
         };
         entry.sent = Some(InFlight { resync_id: self.resync_id, is_outdated: false });
         if expected.needs_request() {
-            self.in_flight += 1;
+            self.requests_in_flight += 1;
         }
         Some(PendingRead { path: entry.path.clone(), read_kind: entry.read_kind, expected, index })
     }
@@ -192,20 +187,21 @@ impl PendingReads {
         let entry = self.table.at(pending.index)?;
         let InFlight { resync_id, is_outdated } = entry.sent.take()?;
         let is_awaited = self.additions.is_awaited(entry.addition);
-        let follow_ups_block_resync = entry.blocks_resync || self.is_ahead_of_resync(&pending.path);
+        let follow_ups_block_resync = entry.blocks_resync || self.resync_has_yet_to_reach(&pending.path);
         if pending.expected.needs_request() {
-            self.in_flight -= 1;
+            self.requests_in_flight -= 1;
         }
         Some(SentRead { resync_id, is_outdated, follow_ups_block_resync, is_awaited })
     }
 
+    /// Stops removals from waiting for this read.
     pub(super) fn end_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.remove(&mut entry.addition);
         }
     }
 
-    /// Counts a read as a new addition, which is not awaited.
+    /// Counts a read that will be resent as a new addition, which is not awaited.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);
@@ -243,7 +239,7 @@ impl PendingReads {
     /// already added, and so reads nothing below that child.
     ///
     /// Other reads that events cause do not block a resync, or it might never end on a busy tree.
-    fn is_ahead_of_resync(&self, path: &str) -> bool {
+    fn resync_has_yet_to_reach(&self, path: &str) -> bool {
         self.resync_waits_for(path) || path::parent(path).is_some_and(|parent| self.resync_waits_for(parent))
     }
 
