@@ -1,8 +1,8 @@
 //! Builds the errors that explain why a client has no connection.
 //!
 //! A `ConnectFailure` lists each server's last error, such as "connection refused", and the likely
-//! cause. Connecting also fails if the *driver*, the task that does the client's IO, is not
-//! running.
+//! cause, which `is_certain` if all others are ruled out. It also reports that the *driver*, the
+//! task that does the client's IO, could not start or has stopped.
 
 use core::{
     task::{Context, Poll},
@@ -47,7 +47,7 @@ impl Client {
         let reason = state.start_failure.as_deref()?;
         let servers =
             state.session.config().servers.iter().map(|server| (server.clone(), Some(reason.into()))).collect();
-        // No `LossCause` describes the system's error, so it appears as each server's last error.
+        // The reason is certain, but is no `LossCause`, so it appears as each server's last error.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
     }
 
@@ -58,14 +58,16 @@ impl Client {
     }
 
     /// Collects each server's last error, and the likely cause. `waited` is how long the client has
-    /// had no connection. `is_certain` means that all other causes are ruled out.
+    /// had no connection.
     pub(super) fn connect_failure(&self, waited: Duration) -> ConnectFailure {
         let state = self.session_ref.shared.lock();
         let last_error =
             |server| state.server_failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
         let servers =
             state.session.config().servers.iter().map(|server| (server.clone(), last_error(server).cloned())).collect();
-        let (cause, is_certain) = state.session.cause_of_no_connection(waited).unzip();
-        ConnectFailure { waited, servers, cause, is_certain: is_certain.unwrap_or_default() }
+        match state.session.cause_of_no_connection(waited) {
+            Some((cause, is_certain)) => ConnectFailure { waited, servers, cause: Some(cause), is_certain },
+            None => ConnectFailure { waited, servers, cause: None, is_certain: false },
+        }
     }
 }

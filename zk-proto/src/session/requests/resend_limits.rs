@@ -14,13 +14,16 @@
 //! | 1 | resends the read together with other requests |
 //! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
 //! | 6 or more | fails the read with `LostRepeatedly` |
-//! | 6 or more, and the last connection answered nothing | resends the read after a `sync` |
+//!
+//! The read fails only if the last connection had answered some request, and so was not broken from
+//! the start. Otherwise the session resends it after a `sync`, which tests the next connection.
 //!
 //! # Retried writes
 //!
 //! A write can cause disconnects too, but the session does not resend it. The write fails, and a
 //! recipe may retry it as a new request. So the recipe counts the losses, and *marks* each retry
-//! with its count ([`Session::mark_last_request_as_retry`]). For a write that is always lost:
+//! with its count ([`Session::mark_last_request_as_retry`]). For a marked write, `LostRepeatedly`
+//! is not final: it tells the recipe to count another loss. If a write is always lost:
 //!
 //! | attempt | marked with | sent | fails with | the recipe then |
 //! |---|---|---|---|---|
@@ -160,19 +163,17 @@ impl<T> Entry<T> {
         match self.loss_history() {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
-            // The reply to a large `multiRead` can crash a server. So after one loss, the session
-            // asks for the sizes of its nodes, and the `multiRead` waits for those replies.
-            LossHistory::ResentRead { losses } => {
-                losses >= READ_LOSSES_TO_SEND_ALONE || self.is_lost_large_multi_read()
-            }
+            LossHistory::ResentRead { losses } if losses >= READ_LOSSES_TO_SEND_ALONE => true,
+            // The reply to a large `multiRead` can crash a server. Sending it alone makes it wait
+            // for the requests that estimate its size: see the module `measuring`.
+            LossHistory::ResentRead { .. } => self.is_lost_large_multi_read(),
         }
     }
 
     /// Returns `LostRepeatedly` if this request has to fail with that error after a disconnect.
     /// Call it after [`record_connection_loss`].
     ///
-    /// `has_link_replied` says whether the lost connection had answered any request. If it had not,
-    /// the connection may have been broken from the start, so a read gets another try.
+    /// `has_link_replied` says whether the lost connection had answered any request.
     pub(in crate::session) fn lost_repeatedly_error(&self, has_link_replied: bool) -> Option<RequestError> {
         let connections = match self.loss_history() {
             LossHistory::Clean => return None,

@@ -1,11 +1,12 @@
-//! The burst table's rows for elections, registrations and caches.
+//! Checks how the cost of elections, registrations and caches grows with concurrent calls.
 //!
-//! `recipe` opens a recipe from a `target`, which has a client and a path. Each `burst` chained
-//! to it starts one call many times at once. The burst's closure gets the opened recipe, and a
-//! string that is unique per call.
+//! A *burst* starts one call many times at once. Each row of the `Table` compares bursts of N and
+//! 10 N calls, which use one `Shared` path or `Separate` ones. The expected growth is `Linear`,
+//! `Superlinear`, or `NodePerCall`: linear traffic, and an ephemeral node for each call.
 //!
-//! A burst states how the cost must grow with the number of calls, if they use one `Shared` path or
-//! `Separate` ones. `NodePerCall` means linear traffic, and an ephemeral node for each call.
+//! * `.recipe(name, open)` opens a recipe from a `target`, which has a client and a path.
+//! * `.burst(name, expectations, call)` adds rows for one of its calls. `call` gets the opened
+//!   recipe, and a string that is unique per call.
 //!
 //! `create_node_with_child` opens no recipe: it prepares the path, and returns the `target` itself.
 
@@ -19,7 +20,7 @@ use super::*;
 pub(super) fn add(table: &mut Table) {
     elections(table);
     registrations(table);
-    views(table);
+    caches(table);
 }
 
 /// An election that `candidate` has already won, for the calls that need a leader.
@@ -99,7 +100,7 @@ fn registrations(table: &mut Table) {
 }
 
 /// A client needs only one cache per path, so these rows have no burst on a shared path.
-fn views(table: &mut Table) {
+fn caches(table: &mut Table) {
     table.recipe("NodeCache", create_node_with_child).burst("when", &[Separate(Linear)], async |target, _| {
         NodeCache::new(&target.client, &target.path)?.when(|view| (!view.is_stale).then_some(())).await
     });

@@ -4,6 +4,8 @@
 //! update their counters and timers as if the skipped ones had been sent.
 //!
 //! The session cannot expire meanwhile, so heartbeats must resume before a client is disconnected.
+//! That also concerns `explore`, which reruns a test with a fault at each request, and at the first
+//! heartbeat after a request. It injects these faults through the connection's `Tap`.
 
 use std::sync::Arc;
 
@@ -34,24 +36,27 @@ impl ClusterState {
         clock: &Arc<dyn Fn() -> Instant + Send + Sync>,
     ) -> Heartbeats {
         let Some(client) = self.clients.get_mut(&peer.number) else { return Heartbeats::Required };
-        let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
-        // `explore` reruns a test with a fault at each request, and at the first heartbeat after a
-        // request. So that heartbeat must really be sent.
+        let is_paused_or_slow = self.is_paused || peer.lifecycle.is_halted() || !self.delay.is_zero();
+        // `explore` can inject a fault only at a heartbeat that is really sent.
         let is_fault_point =
             self.recording.as_ref().is_some_and(|recording| recording.is_next_heartbeat_fault_point(peer.number));
         let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
-        if !is_healthy || is_fault_point || !is_idle {
+        if is_paused_or_slow || is_fault_point || !is_idle {
             return Heartbeats::Required;
         }
 
         // Ask the driver first, which refuses if it is busy. If the server then refuses, undo that.
-        let Some(next_other_timer) = peer.hooks.skip_heartbeats(clock) else { return Heartbeats::Required };
+        let skipped = match peer.hooks.skip_heartbeats(clock) {
+            None => return Heartbeats::Required,
+            Some(None) => Heartbeats::SkippedIndefinitely,
+            Some(Some(deadline)) => Heartbeats::SkippedUntil(deadline),
+        };
         if !self.server.skip_heartbeats(client.connection) {
             peer.hooks.resume_heartbeats(self.clock.now());
             return Heartbeats::Required;
         }
         client.is_skipping_heartbeats = true;
-        next_other_timer.map_or(Heartbeats::SkippedIndefinitely, Heartbeats::SkippedUntil)
+        skipped
     }
 
     /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
@@ -75,8 +80,7 @@ impl ClusterState {
         }
     }
 
-    /// Resumes heartbeats on a connection with a `Tap`, through which `explore` injects faults. A
-    /// fault may have to expire the session, which is impossible while heartbeats are skipped.
+    /// Resumes heartbeats on a connection with a `Tap`, whose fault may have to expire the session.
     pub(super) fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
         let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
         let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };

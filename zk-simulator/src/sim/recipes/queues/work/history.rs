@@ -5,6 +5,9 @@
 //! worker deletes both. So a session that deletes `entries/x` must own `taken/x`.
 //!
 //! Also, no item may be lost. An item may be put twice only if its producer has allowed that.
+//!
+//! If the run's `WorkScript` sets `max_claims`, each claim raises the entry's version by one. An
+//! item that is claimed more often than that is *diverted*: moved to the dead-letter queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,8 +58,7 @@ impl Ledger {
         text
     }
 
-    /// Checks one committed change. `script` has the run's settings: the `paths` of each queue, and
-    /// `max_claims`, which is `None` if an item may be claimed any number of times.
+    /// Checks one committed change.
     pub(super) fn check(&mut self, script: &WorkScript, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         match change.kind {
             WatchedEventKind::NodeCreated => self.check_created(script, change, oracle),
@@ -68,28 +70,19 @@ impl Ledger {
     /// Checks that an item is put once, and moved to the dead letters only if it has been claimed
     /// more than `max_claims` times.
     fn check_created(&mut self, script: &WorkScript, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let WorkScript { paths, max_claims, .. } = script;
+        let paths = &script.paths;
         // Skip nodes that hold no client's item, such as claims and parents.
         let Some(item) = self.items.get_mut(&item_text(oracle.data_at(&change.path, change.zxid))) else {
             return Ok(());
         };
         let parent = path::parent(&change.path);
-        let zxid_before = Zxid(change.zxid.0 - 1);
         // A move creates the new node and deletes the old entry in one transaction.
         let moved_from = entry_deleted_by(change.zxid, script, oracle);
         let is_dead_letter = paths.iter().any(|queue| parent == Some(&queue.dead_letters));
         let is_entry = paths.iter().any(|queue| parent == Some(&queue.entries));
         if is_dead_letter {
             item.was_diverted = true;
-            // With `max_claims`, a worker raises the entry's version by one whenever it claims it.
-            let claims =
-                moved_from.as_deref().and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
-            // The count includes the claim of the worker that diverts the item.
-            let allowed_claims = i64::from(max_claims.unwrap_or(0));
-            let has_too_many_claims = claims.is_some_and(|claims| i64::from(claims) > allowed_claims);
-            ensure(has_too_many_claims, "diverted", || {
-                format!("{} became a dead letter after only {claims:?} claims", change.path)
-            })?;
+            check_diverted(script, change, moved_from.as_deref(), oracle)?;
         } else if is_entry && moved_from.is_none() {
             // A new entry is a put, unless it replaces an old entry, as in a requeue.
             item.times_put += 1;
@@ -163,6 +156,24 @@ impl Ledger {
         }
         Ok(())
     }
+}
+
+/// Checks that the entry `moved_from` had too many claims when `change` made it a dead letter.
+fn check_diverted(
+    script: &WorkScript,
+    change: &Change,
+    moved_from: Option<&str>,
+    oracle: &Oracle,
+) -> Result<(), Violation> {
+    let zxid_before = Zxid(change.zxid.0 - 1);
+    // This includes the claim of the worker that diverts the item.
+    let times_claimed = moved_from.and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
+    // Without `max_claims`, claims leave the version at 0, so a dead letter fails this check.
+    let allowed_claims = i64::from(script.max_claims.unwrap_or(0));
+    let has_too_many_claims = times_claimed.is_some_and(|times| i64::from(times) > allowed_claims);
+    ensure(has_too_many_claims, "diverted", || {
+        format!("{} became a dead letter after only {times_claimed:?} claims", change.path)
+    })
 }
 
 /// Returns the path of the entry that transaction `zxid` has deleted, if any.
