@@ -87,6 +87,7 @@ pub(super) struct Shared {
     tickets: Vec<SessionTicket>,
 }
 
+/// The state of one run of [`Mixed`].
 struct MixedApp {
     rng: Rng,
     shared: Rc<RefCell<Shared>>,
@@ -195,17 +196,21 @@ fn draw_limits(rng: &mut Rng) -> Limits {
     limits
 }
 
+/// Draws a fake SASL mechanism. Repeated entries are more likely.
 fn draw_sasl(rng: &mut Rng) -> Sasl {
-    // Repeated entries are more likely.
     rng.choose(&[
+        // These send one token, and accept any answer.
         Sasl::OneWay,
         Sasl::OneWay,
         Sasl::OneWay,
         Sasl::ByApplication,
         Sasl::Slow,
         Sasl::Slow,
+        // May fail temporarily.
         Sasl::Aborts,
+        // Expects a challenge that the server never sends.
         Sasl::Strict,
+        // Fails permanently.
         Sasl::Fails,
     ])
 }
@@ -274,9 +279,11 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     // `None` if the watch has been removed meanwhile.
     let location = watch_set.borrow().path(resync.watch);
     let Some((chroot, path)) = location else { return };
-    let is_at_root = chroot.is_none();
-    let client = if is_at_root { Ok(client) } else { client.chroot(chroot.as_str()) };
-    let Ok(client) = client else { return };
+    let watching_client = match chroot.as_str() {
+        "" => Ok(client),
+        root => client.chroot(root),
+    };
+    let Ok(client) = watching_client else { return };
     // `check_at_rest` reports this read as hung unless `end_call` follows.
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());
     let read = loop {

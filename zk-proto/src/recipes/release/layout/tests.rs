@@ -1,10 +1,15 @@
+//! How a *release*, an immutable version of a configuration, is stored.
+//!
+//! A release is a node whose data is its [`ReleaseState`]. It has a child for each *setting*, a key
+//! with data. A separate node, the *pointer*, names the current release.
+
 use super::*;
 
 /// A release name: a number of at least 10 digits, and a UUID of 32 hex digits.
 const NAME: &str = "0000000007-0123456789abcdef0123456789abcdef";
 
 #[test]
-fn only_names_of_releases_are_accepted_in_a_pointer() {
+fn only_a_well_formed_release_name_has_a_number() {
     let table = [
         (NAME, Some(7)),
         ("12345678901-0123456789abcdef0123456789abcdef", Some(12_345_678_901)),
@@ -18,7 +23,11 @@ fn only_names_of_releases_are_accepted_in_a_pointer() {
     for (name, expected) in table {
         assert_eq!(number(name), expected, "{name}");
     }
-    assert_eq!(parse_pointer(format!("{NAME} somebody").as_bytes()), Ok(NAME));
+}
+
+#[test]
+fn a_pointer_must_start_with_a_release_name() {
+    assert_eq!(parse_pointer(format!("{NAME} somebody").as_bytes()), Ok(NAME), "later words are ignored");
     assert_eq!(parse_pointer(format!("{NAME}\n").as_bytes()), Ok(NAME), "as written by hand");
     for bad in [&b""[..], b" ", b"../x", b"\xFF", b"7"] {
         assert!(parse_pointer(bad).is_err(), "{bad:?}");
@@ -72,23 +81,37 @@ fn the_checksum_depends_on_which_data_belongs_to_which_key() {
     }
 }
 
-#[test]
-fn a_batch_is_bounded_in_nodes_and_in_bytes() {
-    let settings = |sizes: &[usize]| -> Settings {
-        sizes.iter().enumerate().map(|(index, size)| (format!("{index:03}"), vec![0; *size].into())).collect()
-    };
+/// Splits settings with these data sizes into batches of up to `max_nodes` nodes and 1,000 bytes.
+/// Returns the number of settings in each batch.
+///
+/// A setting counts as its data plus 6 bytes for its path, such as `/r/000`.
+fn batch_lengths(data_sizes: &[usize], max_nodes: usize) -> Vec<usize> {
+    let settings: Settings =
+        data_sizes.iter().enumerate().map(|(index, size)| (format!("{index:03}"), vec![0; *size].into())).collect();
     let max_bytes = 1_000;
-    // Returns the length of each batch. A setting counts as its data plus 6 bytes of path.
-    let lengths = |sizes: &[usize], max_nodes| -> Vec<usize> {
-        batches("/r", &settings(sizes), max_nodes, max_bytes, |(path, data)| path.len() + data.len())
-            .iter()
-            .map(Vec::len)
-            .collect()
-    };
-    assert_eq!(lengths(&[], 3), [0; 0]);
-    assert_eq!(lengths(&[1; 3], 3), [3]);
-    assert_eq!(lengths(&[1; 7], 3), [3, 3, 1]);
-    // A setting over either limit gets its own batch. 7 + 7 + 506 bytes fit, but not 506 more.
-    assert_eq!(lengths(&[2_000, 1, 1, 500, 500], 9), [1, 3, 1]);
-    assert_eq!(lengths(&[1; 2], 0), [1, 1]);
+    batches("/r", &settings, max_nodes, max_bytes, |(path, data)| path.len() + data.len())
+        .iter()
+        .map(Vec::len)
+        .collect()
+}
+
+#[test]
+fn a_batch_is_bounded_in_nodes() {
+    let max_nodes = 3;
+    assert!(batch_lengths(&[], max_nodes).is_empty());
+    assert_eq!(batch_lengths(&[1; 3], max_nodes), [3]);
+    assert_eq!(batch_lengths(&[1; 7], max_nodes), [3, 3, 1]);
+}
+
+#[test]
+fn a_batch_is_bounded_in_bytes() {
+    let max_nodes = 9;
+    // The oversized first setting gets its own batch. Then 7 + 7 + 506 bytes fit, but not 506 more.
+    assert_eq!(batch_lengths(&[2_000, 1, 1, 500, 500], max_nodes), [1, 3, 1]);
+}
+
+#[test]
+fn a_batch_has_at_least_one_setting() {
+    let max_nodes = 0;
+    assert_eq!(batch_lengths(&[1; 2], max_nodes), [1, 1]);
 }
