@@ -9,11 +9,12 @@
 //! * *Rechecks*. A server sends no events for a node that the client may not read, so recipes poll
 //!   their watched nodes with `exists`.
 //!
-//! The cluster suspends syncs and rechecks with [`Idling::hold_rechecks`] until an ACL denies a
-//! read. From then on, the client sends them until the test ends.
+//! The cluster controls them through [`Idling`], in three ways:
 //!
-//! The cluster injects no faults into these requests, because the test might end before the client
-//! has recovered. It recognizes them with [`Idling::take_check`] and [`Idling::is_holders_sync`].
+//! * It skips heartbeats while the client is idle.
+//! * It suspends syncs and rechecks. Once an ACL denies a read, they run until the test ends.
+//! * It identifies syncs and rechecks, so as to inject no faults into them: the test might end
+//!   before the client has recovered.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -34,6 +35,7 @@ pub(crate) struct SkippedHeartbeats {
     count: u64,
 }
 
+/// # Syncs and rechecks
 impl Idling {
     /// Suspends rechecks and syncs if `suspend` is true, and resumes them if it is false.
     pub fn hold_rechecks(&self, suspend: bool) {
@@ -71,7 +73,10 @@ impl Idling {
     pub fn is_holders_sync(&self, xid: i32) -> bool {
         self.0.upgrade().is_some_and(|shared| shared.lock().session.is_holders_sync(xid))
     }
+}
 
+/// # Heartbeats
+impl Idling {
     /// Begins to skip heartbeats. Call [`resume_heartbeats`](Self::resume_heartbeats) before the
     /// driver is polled again, so that it does not find them overdue.
     ///
@@ -106,7 +111,8 @@ impl ClientState {
     /// and advances the client's time to the last one, as a driver that woke for each would have.
     pub(super) fn count_skipped_heartbeats(&mut self) {
         let Some(skipped_heartbeats) = &mut self.skipped_heartbeats else { return };
-        let (count, last_sent) = self.session.skip_heartbeats((skipped_heartbeats.clock)());
+        let now = (skipped_heartbeats.clock)();
+        let (count, last_sent) = self.session.skip_heartbeats(now);
         skipped_heartbeats.count += count;
         self.advance_time(last_sent);
     }

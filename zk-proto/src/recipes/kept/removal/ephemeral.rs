@@ -21,10 +21,10 @@ pub(super) struct NodeToRemove {
     /// Whether `context.path` is the full path, or only a prefix because the reply to a sequential
     /// create was lost.
     known_path: KnownPath,
-    /// The client's last zxid when the removal began. Serves as an upper bound for the `czxid`.
+    /// The client's last zxid when the removal began.
     last_zxid: Zxid,
-    /// Knows how long to wait before resending a lost delete. A stalled server could otherwise
-    /// apply the first delete to a later node at this path.
+    /// Marks when the removal began. A retry waits for deletes that were lost since then, because a
+    /// stalled server could otherwise apply one to a later node at this path.
     tracker: LateWriteTracker,
 }
 
@@ -44,19 +44,20 @@ impl Removable for NodeToRemove {
 
     /// Ignores the arguments, because `context` has its own client and session.
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
-        if self.known_path == KnownPath::Full {
-            // Another session may have reused the path, so check the owner.
-            self.context.delete_if_owned(self.tracker).await?;
-            self.context.sweep_late_creates(Naming::Fixed);
-            return Ok(());
+        match self.known_path {
+            KnownPath::Full => {
+                // Another session may have reused the path, so check the owner.
+                self.context.delete_if_owned(self.tracker).await?;
+                self.context.sweep_late_creates(Naming::Fixed);
+            }
+            KnownPath::Prefix => {
+                // The sequence number makes the path unique, so a plain delete is safe.
+                if let Some((path, _)) = self.context.find_sequential().await? {
+                    self.context.delete(&path, Version::Any).await?;
+                }
+                self.context.sweep_late_creates(Naming::Sequential { kept_path: None });
+            }
         }
-        // Search the parent's children for this session's node. Its sequence number makes the path
-        // unique, so a plain delete is safe.
-        if let Some((path, _)) = self.context.find_sequential().await? {
-            self.context.delete(&path, Version::Any).await?;
-        }
-        // No node is kept any more, so the sweep spares none.
-        self.context.sweep_late_creates(Naming::Sequential { kept_path: None });
         Ok(())
     }
 }
@@ -67,7 +68,8 @@ impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.known_path == KnownPath::Full {
-            record_created_nodes(client, *session, Place::ReleasedNode, path, Zxid(0)..=self.last_zxid);
+            let possible_czxids = Zxid(0)..=self.last_zxid;
+            record_created_nodes(client, *session, Place::ReleasedNode, path, possible_czxids);
         }
     }
 }

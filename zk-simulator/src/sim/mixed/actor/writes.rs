@@ -1,4 +1,4 @@
-//! The writes of the mixed workload: single ones, transactions, pipelines and bursts.
+//! The writes of the mixed workload: single ones, transactions and pipelines. Also read bursts.
 //!
 //! Each created or set value is unique, so that the checks can find it in the committed history.
 //! The shared ledger records each such value, and what the client was told about its write.
@@ -40,15 +40,16 @@ impl Actor {
         let kind = self.process.below(10);
         let number = self.process.below(3);
         let child = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
+        let child = child.as_str();
         let client = &self.client;
         let (path, call) = match kind {
             0..=3 => (path, client.create(path, payload.clone())),
             4 => (path, client.create(path, payload.clone()).ephemeral()),
-            5 => (&child[..], client.create(&child, payload.clone()).ephemeral().sequential()),
-            6 => (&child[..], client.create(&child, payload.clone()).sequential()),
+            5 => (child, client.create(child, payload.clone()).ephemeral().sequential()),
+            6 => (child, client.create(child, payload.clone()).sequential()),
             7 => (path, client.create(path, payload.clone()).container()),
-            8 => (&child[..], client.create(&child, payload.clone()).ttl(Duration::from_millis(700))),
-            _ => (&child[..], client.create(&child, payload.clone()).ephemeral()),
+            8 => (child, client.create(child, payload.clone()).ttl(Duration::from_millis(700))),
+            _ => (child, client.create(child, payload.clone()).ephemeral()),
         };
         let call_mode = self.draw_call_mode();
         if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, call_mode).await {
@@ -76,7 +77,7 @@ impl Actor {
     /// Deletes `path`, sometimes with a guessed version, which may cause `BadVersion`. A delete
     /// carries no value, so the ledger does not record it.
     pub(super) async fn delete(&self, path: &str) {
-        let version = self.process.rng(|rng| if rng.once_in(3) { Version::from(1) } else { Version::Any });
+        let version = self.process.rng(|rng| if rng.once_in(3) { Version::Exactly(1) } else { Version::Any });
         let call = self.client.delete(path).version(version);
         self.call(&format!("delete {path}"), call, self.draw_call_mode()).await;
     }
@@ -88,27 +89,29 @@ impl Actor {
         let child = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
         let kind = self.process.below(5);
         let version = self.process.below(3);
-        let version = i32::try_from(version).unwrap_or_default();
-        // `checked_write` below records only the first payload in the ledger.
+        let guessed_version = Version::Exactly(i32::try_from(version).unwrap_or_default());
+        // `checked_write` below covers only the first payload. The second gets no outcome, so the
+        // ledger checks only that it is applied at most once.
         let record_second_write = || self.record_write(&second_payload, "a part of a multi");
         let multi = self.client.multi();
-        // The last argument of `check`, `set_data` and `delete` is the expected version. `None`
-        // accepts any.
         let call = match kind {
-            0 => multi.check(path, version).set_data(path, payload.clone(), None),
+            0 => multi.check(path, guessed_version).set_data(path, payload.clone(), Version::Any),
             1 => {
                 record_second_write();
-                multi.create(&child, payload.clone()).set_data(&child, second_payload.clone(), 0).delete(&child, None)
+                multi
+                    .create(&child, payload.clone())
+                    .set_data(&child, second_payload.clone(), Version::Exactly(0))
+                    .delete(&child, Version::Any)
             }
             2 => {
                 record_second_write();
                 let create = Create2::new(&child, second_payload.clone()).mode(CreateMode::EphemeralSequential);
-                multi.set_data(path, payload.clone(), None).create_with(create)
+                multi.set_data(path, payload.clone(), Version::Any).create_with(create)
             }
-            3 => multi.set_data(path, payload.clone(), None).delete(&child, None),
+            3 => multi.set_data(path, payload.clone(), Version::Any).delete(&child, Version::Any),
             _ => {
                 let create = Create2::new(&child, payload.clone()).mode(CreateMode::Container);
-                multi.op(Op::Create(create)).check(path, None)
+                multi.op(Op::Create(create)).check(path, Version::Any)
             }
         };
         let results =
