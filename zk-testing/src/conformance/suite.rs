@@ -4,9 +4,6 @@
 //!
 //! Scenarios come in groups, and each group tests one [`Layer`]: the adapter, the protocol core or
 //! the recipes. The layer decides in which settings the group runs.
-//!
-//! The hidden functions `run`, `run_through_io` and `selected` serve the `conformance!` macros,
-//! which run the same scenarios under the standard test harness.
 
 use std::{
     any::Any,
@@ -28,10 +25,10 @@ use super::{
     table::GROUPS,
 };
 
-/// A *default run*, without arguments, always has certain scenarios; see `runs_by_default`. It adds
-/// a sample of the others: about one in this many.
+/// A *default run*, without arguments, includes about one in this many of the optional scenarios.
 const SAMPLE_ONE_IN: u64 = 50;
 
+/// Runs one scenario on an adapter, in a setting.
 type ScenarioRunner<A> = fn(A, Setting, fn(TestContext) -> ScenarioFuture);
 
 /// The suite for one adapter, as a test binary with `harness = false` in its manifest:
@@ -105,8 +102,8 @@ impl<A: Adapter> Suite<A> {
         self
     }
 
-    fn with_settings(mut self, settings: impl IntoIterator<Item = Setting>, run: ScenarioRunner<A>) -> Self {
-        self.settings.extend(settings.into_iter().map(|setting| (setting, run)));
+    fn with_settings(mut self, settings: impl IntoIterator<Item = Setting>, runner: ScenarioRunner<A>) -> Self {
+        self.settings.extend(settings.into_iter().map(|setting| (setting, runner)));
         self
     }
 
@@ -141,13 +138,13 @@ impl<A: Adapter> Suite<A> {
         // If ZooKeeper is not installed, a default run skips the settings with real servers. An
         // explicit selection keeps them, so that they fail.
         let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
-        for (setting, run) in &self.settings {
+        for (setting, runner) in &self.settings {
             if skips_real && setting.kind() == ServerKind::Real {
                 continue;
             }
             for (group, scenario) in scenarios(*setting) {
                 if is_explicit_selection || self.runs_by_default(*setting, group, scenario) {
-                    trials.push(trial(self.adapter, *run, *setting, group, scenario, times));
+                    trials.push(trial(self.adapter, *runner, *setting, group, scenario, times));
                 } else {
                     skipped += 1;
                 }
@@ -163,6 +160,7 @@ impl<A: Adapter> Suite<A> {
         }
         let always_runs = match (setting, group.layer) {
             (Setting::Memory, Layer::Adapter | Layer::Core) => true,
+            // These settings test the adapter's own `Io`.
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
             // One adapter is enough for the rest: recipes do no IO, and an adapter reaches real and
             // in-memory servers through the same sockets.
@@ -206,18 +204,9 @@ fn unsupported_reason(setting: Setting, group: &Group, scenario: &Scenario) -> O
     group.needs.iter().chain(scenario.needs).find_map(|need| need.unsupported_reason(setting))
 }
 
-/// Returns the names of the scenarios that run in a setting, for a test that compares them with
-/// those of the macros.
-#[doc(hidden)]
-pub fn selected(setting: Setting) -> BTreeSet<String> {
-    let supported =
-        scenarios(setting).filter(|(group, scenario)| unsupported_reason(setting, group, scenario).is_none());
-    supported.map(|(group, scenario)| format!("{}::{}", group.name, scenario.name)).collect()
-}
-
 fn trial<A: Adapter>(
     adapter: fn() -> A,
-    run: ScenarioRunner<A>,
+    runner: ScenarioRunner<A>,
     setting: Setting,
     group: &'static Group,
     scenario: &'static Scenario,
@@ -230,7 +219,7 @@ fn trial<A: Adapter>(
             return Ok(Completion::ignored_with(reason));
         }
         let start = Instant::now();
-        let outcome = run_in_named_thread(name.clone(), move || run(adapter(), setting, scenario.run));
+        let outcome = run_in_named_thread(name.clone(), move || runner(adapter(), setting, scenario.run));
         times.record(name, start.elapsed());
         outcome.map(|()| Completion::Completed).map_err(Failed::from)
     })
@@ -245,29 +234,6 @@ fn run_in_named_thread(name: String, body: impl FnOnce() + Send + 'static) -> Re
 fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("it panicked").to_owned()
-}
-
-/// Runs a scenario, for the macros that make tests.
-#[doc(hidden)]
-pub fn run<A: Adapter>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
-    run_by_name(adapter, context::run, setting, group, name);
-}
-
-/// Runs a scenario, for an adapter with an `Io`.
-#[doc(hidden)]
-pub fn run_through_io<A: AdapterWithIo>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
-    run_by_name(adapter, context::run_through_io, setting, group, name);
-}
-
-fn run_by_name<A: Adapter>(adapter: fn() -> A, run: ScenarioRunner<A>, setting: Setting, group: &str, name: &str) {
-    let (group, scenario) = scenarios(setting)
-        .find(|(candidate, scenario)| candidate.name == group && scenario.name == name)
-        .unwrap_or_else(|| panic!("the setting {setting:?} has no scenario {group}::{name}"));
-    match unsupported_reason(setting, group, scenario) {
-        // Under the standard harness, a running test cannot mark itself as ignored, so it passes.
-        Some(reason) => println!("ignored, {reason}"),
-        None => run(adapter(), setting, scenario.run),
-    }
 }
 
 /// Returns `RUST_TEST_THREADS`, or else two threads for each processor, because scenarios spend
@@ -315,4 +281,39 @@ impl ScenarioTimes {
             println!("{:9.3} s  {name}", time.as_secs_f64());
         }
     }
+}
+
+// The rest of this file serves the `conformance!` macros, which run the same scenarios under the
+// standard test harness.
+
+/// Runs a scenario, for the macros that make tests.
+#[doc(hidden)]
+pub fn run<A: Adapter>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
+    run_by_name(adapter, context::run, setting, group, name);
+}
+
+/// Runs a scenario, for an adapter with an `Io`.
+#[doc(hidden)]
+pub fn run_through_io<A: AdapterWithIo>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
+    run_by_name(adapter, context::run_through_io, setting, group, name);
+}
+
+fn run_by_name<A: Adapter>(adapter: fn() -> A, runner: ScenarioRunner<A>, setting: Setting, group: &str, name: &str) {
+    let (group, scenario) = scenarios(setting)
+        .find(|(candidate, scenario)| candidate.name == group && scenario.name == name)
+        .unwrap_or_else(|| panic!("the setting {setting:?} has no scenario {group}::{name}"));
+    match unsupported_reason(setting, group, scenario) {
+        // Under the standard harness, a running test cannot mark itself as ignored, so it passes.
+        Some(reason) => println!("ignored, {reason}"),
+        None => runner(adapter(), setting, scenario.run),
+    }
+}
+
+/// Returns the names of the scenarios that run in a setting, for a test that compares them with
+/// those of the macros.
+#[doc(hidden)]
+pub fn selected(setting: Setting) -> BTreeSet<String> {
+    let supported =
+        scenarios(setting).filter(|(group, scenario)| unsupported_reason(setting, group, scenario).is_none());
+    supported.map(|(group, scenario)| format!("{}::{}", group.name, scenario.name)).collect()
 }

@@ -1,7 +1,8 @@
-//! Runs lookups and dials without an async runtime, on the time of a program's own event loop.
+//! Opens connections from a program's own event loop, without an async runtime.
 //!
-//! The sans-IO `Machine` asks for links (connections). A [`Network`] supplies a future for each
-//! lookup and connect, and a `PumpDialer` polls those futures in each *turn* of the loop.
+//! When the sans-IO `Machine` asks for a link (a connection), a *dial* races the server's addresses
+//! with staggered starts. A [`Network`] supplies a future for each lookup and connect, and a
+//! `PumpDialer` polls those futures in each *turn* of the loop.
 
 use core::{
     net::SocketAddr,
@@ -20,11 +21,6 @@ use super::{
     service::listed_servers,
 };
 use crate::{Instant, Next, Server, Servers, client::adapter::no_service_lookup, session::earliest};
-
-/// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
-/// machine must give up first, because only then is the unresponsive address recorded, so that
-/// later dials try it last. An error from `connect` records nothing.
-const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -116,9 +112,12 @@ impl Clock {
         self.times().next_address_at
     }
 
+    /// Returns a timeout that outlasts the machine's deadline. Only if the machine gives up first
+    /// is the unresponsive address recorded, so that later dials try it last.
     fn connect_timeout(&self) -> Duration {
+        const MARGIN: Duration = Duration::from_secs(1);
         let times = self.times();
-        times.links_deadline.saturating_since(times.now) + CONNECT_MARGIN
+        times.links_deadline.saturating_since(times.now) + MARGIN
     }
 
     /// Needs no waker: `PumpDialer::turn` limits the loop's wait to the recorded deadline.

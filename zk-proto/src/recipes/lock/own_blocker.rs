@@ -6,7 +6,7 @@
 //! has not been dropped, so its node is still first in the queue.
 //!
 //! The client cannot delete that node, because it does not know that the work has stopped. So it
-//! logs a warning after one session timeout.
+//! logs a warning after one session timeout, which advises dropping the guard.
 
 use std::{
     future::{pending, poll_fn},
@@ -53,20 +53,23 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         // Start counting at the next connection: until then, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
-        // `connection` is `None` while the client is disconnected or its server is read-only.
-        let has_quorum = client.check_validity().connection.is_some();
-        if has_quorum && may_block_acquire(client, &guard) {
-            let has_warned = guard.shared.with(|shared| {
-                let has_warned = shared.has_warned_of_blocking;
-                shared.has_warned_of_blocking = true;
-                has_warned
-            });
-            if !has_warned {
+        let has_writable_connection = client.check_validity().connection.is_some();
+        if has_writable_connection && may_block_acquire(client, &guard) {
+            if mark_as_warned(&guard) {
                 Report::BlockedByOwnGuard.emit(client, parent);
             }
             return Ok(());
         }
     }
+}
+
+/// Returns whether this is the first warning about `guard`.
+fn mark_as_warned(guard: &StatusReader) -> bool {
+    guard.shared.with(|shared| {
+        let is_first = !shared.has_warned_of_blocking;
+        shared.has_warned_of_blocking = true;
+        is_first
+    })
 }
 
 async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {

@@ -1,13 +1,15 @@
-//! Passes watch events and replies to the [`Registry`] (`self.watches`, allocated on first use),
+//! Passes watch events and replies to the [`Registry`] of the callers' watches (`self.watches`),
 //! and sends the requests that keep the server's watches in line with it:
 //!
 //! * `removeWatches` for an *unused* watch, such as one that its caller has dropped while the
 //!   `getData` was in flight.
-//! * `setWatches` for a *missing* watch, such as one that another has [replaced](super::confirm).
-//!   If the node has changed since the request's zxid, the server sends a *catch-up* event at once.
+//! * `setWatches` for a *missing* watch. For example, before 3.9, a new recursive watch
+//!   [replaces](super::confirm) a child watch on its path.
 //! * `exists` and `setWatches` for a [child tracker](super::child_tracking), a one-shot child watch
 //!   that supplies a persistent watch's child events before 3.9. Each time that it fires, an
 //!   `exists` checks for further changes, and a `setWatches` sets it again.
+//!
+//! After a reconnect, a persistent watch gets a `Resync` event, or ends if it is unsupported.
 
 use super::{Registry, TrackerId, WatchId, confirm::FollowUp, replay::frame::encode_single_watch};
 use crate::{
@@ -39,11 +41,7 @@ impl<T, W: Clone> Session<T, W> {
         };
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
-        // An event normally uses up the server's one-shot watch on its path, but a catch-up event
-        // does not, so the registry must tell them apart. A catch-up event has no zxid, and arrives
-        // before the reply to its `setWatches`.
-        let may_be_catch_up =
-            zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply());
+        let may_be_catch_up = self.may_be_catch_up(zxid);
         let emit_event = |watch, event| {
             self.stats.watch_events += 1;
             self.events.push_back(Event::Watch { watch, event });
@@ -54,6 +52,13 @@ impl<T, W: Clone> Session<T, W> {
         }
         self.check_child_trackers();
         Ok(())
+    }
+
+    /// If a node has changed since the zxid in a `setWatches`, the server sends a *catch-up* event
+    /// instead of setting the watch. It has no zxid, and precedes the reply. Unlike other events,
+    /// it does not use up the server's existing one-shot watches.
+    fn may_be_catch_up(&self, event_zxid: Option<Zxid>) -> bool {
+        event_zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply())
     }
 
     /// Handles the reply to a request with a watch. Only the reply shows whether the server has set

@@ -1,5 +1,5 @@
-//! How the background task of a `KeptNode` follows the session: it checks the node after a
-//! reconnect, and starts over in a new session.
+//! Handles session changes for the [`Reconciler`], the task that recreates a `KeptNode` whenever it
+//! is missing. It checks the node after a reconnect, and starts over in a new session.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl Reconciler {
         self.finalize_name(session);
         self.switch_session(session);
         self.forget_node_state();
-        // Delays of the previous session do not count.
+        // Forget the back-off, including a delay that has just ended.
         self.backoff.reset();
         self.may_repair_without_delay = false;
         self.publish(KeptState::Pending);
@@ -47,8 +47,8 @@ impl Reconciler {
         if expects_node { self.start_check() } else { self.start_create() }
     }
 
-    /// A unique id in the node's name depends on the session, so such a name is provisional at
-    /// first. This puts the final name into the path. It does nothing in later sessions.
+    /// Replaces the node's provisional name, if it has one. A unique id in the name is derived from
+    /// the first session's id, so it is not known earlier.
     fn finalize_name(&mut self, session: SessionId) {
         let Some(name) = Arc::make_mut(&mut self.spec).pending_name.take() else { return };
         Arc::make_mut(&mut self.spec).rename(name.finalize(&self.client, Some(session)));
