@@ -7,14 +7,15 @@
 //! session omits the watch flag, and fires the one-shot watch from the persistent watch's events.
 //! The one-shot watch is *carried*, and the persistent watch is its *carrier*.
 //!
-//! | new watch | its carrier | the request asks for |
+//! | new watch | carrier on the same path | the request asks for |
 //! |---|---|---|
 //! | data, exists | persistent or recursive | no watch |
 //! | child | persistent, if there is no recursive one | no watch |
 //! | persistent | recursive | the recursive watch again |
 //!
-//! The first two rows apply to every server version. The last is skipped if the server is known to
-//! keep both watches, as 3.9 does. [`can_carry`] has the reasons for these pairs.
+//! A recursive watch cannot carry a child watch, because it gets no events for unreadable children.
+//! The first two rows apply even to 3.9. The last is skipped if the server is known to keep both
+//! watches, as 3.9 does.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -47,19 +48,20 @@ impl<W: Clone> Registry<W> {
             // A watch is `Abandoned` if its caller has dropped it before the reply. The server
             // still sets it, so a persistent one can be a carrier.
             let is_abandoned_one_shot = watch.stage == Stage::Abandoned && !watch.kind.is_persistent();
-            if is_abandoned_one_shot {
-                continue;
+            if !is_abandoned_one_shot {
+                kinds.insert(watch.requested_kind());
             }
-            // A carried persistent watch is requested as recursive: see the table above.
-            kinds.insert(watch.requested_kind());
         }
         kinds.union(persistent_kinds(self.paths.get(path).on_server))
     }
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     pub(super) fn wire_mode_given_kinds(&self, kinds: KindSet, kind: WatchKind) -> WireMode {
-        // A server before 3.6 will refuse the `addWatch` that is to set the carrier.
-        if !can_carry(kinds, kind) || self.persistent_unsupported {
+        if !can_carry(kinds, kind) {
+            return WireMode::AsRequested;
+        }
+        if self.persistent_unsupported {
+            // A server before 3.6 will refuse the `addWatch` that is to set the carrier.
             return WireMode::AsRequested;
         }
         match kind {
@@ -94,6 +96,7 @@ impl<W: Clone> Registry<W> {
     /// withdraws it.
     pub(in crate::session) fn is_needed_by_other_watches(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
+        // A read that was queued without its watch flag relies on its carrier.
         let carries_unanswered_read = watch.kind.is_persistent() && self.has_watch(watch.path, Watch::needs_carrier);
         carries_unanswered_read || self.must_supply_child_events(watch)
     }
@@ -112,8 +115,11 @@ impl<W: Clone> Registry<W> {
         let path = watch.path;
         watch.requested_kind() == WatchKind::PersistentRecursive
             && self.will_be_set(path, WatchKind::Child)
-            && (self.paths.get(path).on_server.contains(List::Persistent)
-                || self.will_be_set(path, WatchKind::Persistent))
+            && self.has_or_will_have_persistent(path)
+    }
+
+    fn has_or_will_have_persistent(&self, path: PathKey) -> bool {
+        self.paths.get(path).on_server.contains(List::Persistent) || self.will_be_set(path, WatchKind::Persistent)
     }
 
     /// Returns whether an unanswered request asks the server for a watch of this kind.

@@ -3,6 +3,8 @@
 //!
 //! `check` subjects the recipe to failures, such as lost connections and restored backups. No
 //! handle may then wrongly report that it is held or up to date, and no future may hang.
+//!
+//! Each kind of recipe has one `recipes!` block, followed by its helpers.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -26,29 +28,11 @@ macro_rules! recipes {
     )*};
 }
 
-/// Describes a queue as a waiting recipe: `take` blocks until another client puts an item.
-macro_rules! waiting_for_item {
-    (|$client:ident| $queue:expr $(, $argument:expr)?) => {
-        waiting(
-            // Block: empty the queue.
-            async |$client| {
-                ensure_path(&$client, "/a", None).await?;
-                while $queue.try_take().await?.is_some() {}
-                Ok(())
-            },
-            // Wait.
-            async |$client| discard_value($queue.take().await),
-            // Unblock.
-            async |$client| discard_value($queue.put($($argument,)? b"item").await),
-        )
-    };
-}
-
+// Recipes with one holder at a time. Two clients compete:
+// * `exclusive(acquire)`: both acquire in the same way.
+// * `with_rival(acquire, acquire_as_rival)`: each has its own way.
+// * `with_one_item(put, take)`: both want a queue's only item, and its claim is the guard.
 recipes! {
-    // Recipes with one holder at a time. Two clients compete:
-    // * `exclusive(acquire)`: both acquire in the same way.
-    // * `with_rival(acquire, acquire_as_rival)`: each has its own way.
-    // * `with_one_item(put, take)`: both want a queue's only item, and its claim is the guard.
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -99,10 +83,36 @@ recipes! {
         },
         async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
     );
+}
 
-    // Recipes that observe a text which another client writes: `watching(write, observe)`.
-    // The observer must show each text. `also_ends` names a method that must return when the client
-    // ends.
+fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
+    let prepare = async move |client: Client| {
+        let queue = configure(WorkQueue::new(&client, "/a")?);
+        if queue.is_empty().await? {
+            _ = queue.put(b"item").await?;
+        }
+        Ok(())
+    };
+    with_one_item(prepare, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
+}
+
+async fn write_lock(client: Client) -> Fallible<WriteGuard> {
+    Ok(RwLock::new(&client, "/a")?.write().await?)
+}
+
+/// Returns the candidate too, because dropping it ends the term.
+async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
+    let candidate = latch.campaign();
+    let term = candidate.gained().await?;
+    Ok((candidate, term))
+}
+
+// Recipes that observe a text which another client writes: `watching(write, observe)`.
+// The observer must show each text. Two macros adapt a recipe's handle to the common `View`:
+// * `view_from_snapshots!` calls `snapshot_method`, and `state` extracts staleness and text.
+//   `also_ends` names a method that, like `changed`, must return when the client ends.
+// * `view_from_events!` applies each of the handle's events to `text` and `is_stale`.
+recipes! {
     node_cache: watching_data("/a/b", |client| {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), {
             snapshot_method: current,
@@ -198,137 +208,6 @@ recipes! {
     );
     // The writer fakes the node of an election's only candidate, so its data is the leader's.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
-
-    // Recipes that keep a node alive. They must restore it after a deletion or an overwrite.
-    kept_node: Recipe::KeptNode(|client| Box::new(kept_node_builder(client).keep()));
-    sequential_kept_node: Recipe::KeptNode(|client| {
-        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).keep())
-    });
-    protected_kept_node: Recipe::KeptNode(|client| {
-        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).protected().keep())
-    });
-    persistent_kept_node: Recipe::KeptNode(|client| {
-        Box::new(kept_node_builder(client).mode(KeptMode::Persistent).keep())
-    });
-    membership: Recipe::KeptNode(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
-    registration: Recipe::KeptNode(|client| registered(client, ServiceType::Dynamic));
-    sequential_registration: Recipe::KeptNode(|client| registered(client, ServiceType::DynamicSequential));
-    static_registration: Recipe::KeptNode(|client| registered(client, ServiceType::Static));
-
-    // Recipes that wait. The three closures block the recipe, wait on it, and unblock it.
-    barrier: waiting(
-        async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
-        async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
-        async |client| discard_value(Barrier::new(&client, "/a")?.remove().await),
-    );
-    entering_a_double_barrier: waiting(
-        // Remove all members, so that the waiter is alone in a barrier that needs two.
-        async |client| discard_value(delete_recursive(&client, "/a").await),
-        async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
-        async |client| {
-            // Fake a second member that follows Curator's protocol: the last member to enter
-            // creates `ready`. If the waiter has not entered yet, it will create `ready` itself.
-            client.create("/a/other", b"").parents().await?;
-            if client.get_children("/a").await?.0.len() == 2 {
-                client.create("/a/ready", b"").await?;
-            }
-            Ok(())
-        },
-    );
-    leaving_a_double_barrier: waiting(
-        // `/a/other` is the second member: it lets the waiter enter, and then keeps it from
-        // leaving.
-        async |client| Ok(ensure_path(&client, "/a/other", None).await?),
-        async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
-        async |client| discard_value(delete_recursive(&client, "/a/other").await),
-    );
-    queue: waiting_for_item!(|client| Queue::new(&client, "/a")?);
-    exact_queue: waiting_for_item!(|client| Queue::new(&client, "/a")?.exact());
-    queue_in_turn: waiting_for_item!(|client| Queue::new(&client, "/a")?.in_turn());
-    // The last argument is the item's priority (any would do), or its due time (now).
-    priority_queue: waiting_for_item!(|client| PriorityQueue::new(&client, "/a")?, 1);
-    delay_queue: waiting_for_item!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
-    full_queue: waiting(
-        async |client| discard_value(Queue::new(&client, "/a")?.put(b"first").await),
-        async |client| discard_value(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
-        async |client| discard_value(Queue::new(&client, "/a")?.try_take().await),
-    );
-
-    // Writes, each with a function that counts on the server how often it was applied.
-    // That count must match the outcomes that the calls have reported.
-    // With `counted_exactly`, the caller must learn the outcome even after a lost connection.
-    number: counted(|client| calls_that_add(client, Effect::AtMostOnce), number_at_a);
-    exact_number: counted_exactly(|client| calls_that_add(client, Effect::ExactlyOnce), number_at_a);
-    updates: counted(|client| calls_that_append(Update::new(client, "/a").unwrap()), bytes_at_a);
-    exact_updates: counted_exactly(
-        |client| calls_that_append(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)),
-        bytes_at_a,
-    );
-    unique_updates: counted_exactly(
-        |client| calls_that_append(Update::new(client, "/a").unwrap().unique_writes()),
-        bytes_at_a,
-    );
-    transactions: counted(transactions_that_append, bytes_at_a);
-    puts: counted(|client| calls_that_put(Queue::new(client, "/a").unwrap()), children_of_a);
-    simple_puts: counted(
-        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)),
-        children_of_a,
-    );
-    exact_puts: counted_exactly(
-        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
-        children_of_a,
-    );
-
-    // Other calls, which finish without help from another client (`OneShot`).
-    // With `calls(handle, call)`, each call of a test uses the same handle.
-    id_allocator: Recipe::OneShot(increasing_id_calls);
-    releases: Recipe::OneShot(|client| {
-        let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
-        calls(releases, async |releases| require_applied(releases.publish(&settings("text")).await?))
-    });
-    time_lease: Recipe::OneShot(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
-        discard_value(lease.try_obtain(Duration::from_secs(1)).await)
-    }));
-    multi_time_lease: Recipe::OneShot(|client| {
-        let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
-        calls(leases, async |leases| discard_value(leases.try_obtain(Duration::from_secs(1)).await))
-    });
-    queue_with_a_kept_list: Recipe::OneShot(|client| {
-        calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
-            // Put more than is taken, so that the cached child list never runs empty.
-            _ = (queue.put(b"one").await?, queue.put(b"two").await?);
-            discard_value(queue.take().await)
-        })
-    });
-    write_batcher: Recipe::OneShot(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
-        let number = count.get();
-        count.set(number + 1);
-        require_written(batcher.write(Op::create(format!("/a{number}"), b"")).await)
-    }));
-    protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
-    trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
-}
-
-fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
-    let prepare = async move |client: Client| {
-        let queue = configure(WorkQueue::new(&client, "/a")?);
-        if queue.is_empty().await? {
-            _ = queue.put(b"item").await?;
-        }
-        Ok(())
-    };
-    with_one_item(prepare, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
-}
-
-async fn write_lock(client: Client) -> Fallible<WriteGuard> {
-    Ok(RwLock::new(&client, "/a")?.write().await?)
-}
-
-/// Returns the candidate too, because dropping it ends the term.
-async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
-    let candidate = latch.campaign();
-    let term = candidate.gained().await?;
-    Ok((candidate, term))
 }
 
 /// An observing recipe whose text is the data of the node at `path`.
@@ -372,6 +251,24 @@ fn leader_view(client: &Client) -> View {
     View { state: Box::new(current_state), wait_for_end: Box::new(wait_for_end) }
 }
 
+// Recipes that keep a node alive. They must restore it after a deletion or an overwrite.
+recipes! {
+    kept_node: Recipe::KeptNode(|client| Box::new(kept_node_builder(client).keep()));
+    sequential_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).keep())
+    });
+    protected_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).protected().keep())
+    });
+    persistent_kept_node: Recipe::KeptNode(|client| {
+        Box::new(kept_node_builder(client).mode(KeptMode::Persistent).keep())
+    });
+    membership: Recipe::KeptNode(|client| Box::new(Group::new(client, "/a").unwrap().join("us", "mine").unwrap()));
+    registration: Recipe::KeptNode(|client| registered(client, ServiceType::Dynamic));
+    sequential_registration: Recipe::KeptNode(|client| registered(client, ServiceType::DynamicSequential));
+    static_registration: Recipe::KeptNode(|client| registered(client, ServiceType::Static));
+}
+
 fn kept_node_builder(client: &Client) -> KeptNode {
     KeptNode::new(client, "/a/node").unwrap().data("mine")
 }
@@ -381,66 +278,90 @@ fn registered(client: &Client, service_type: ServiceType) -> Box<dyn Keeper> {
     Box::new(Discovery::new(client, "/a").unwrap().register(&instance).unwrap())
 }
 
-fn increasing_id_calls(client: &Client) -> Calls {
-    // With blocks of one id, every call reaches the server.
-    let block_size = NonZeroU32::MIN;
-    let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), block_size);
-    // `take` needs `&mut self`, but the calls share their handle.
-    calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
-        Ok(id) => {
-            let previous = last.replace(id);
-            assert!(id > previous, "id {id} is not above the previous id {previous}");
-            Ok(())
-        }
-        // This error is expected after a test has restored a backup or deleted the counter.
-        Err(NumberError::WentBack { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-    })
-}
-
-async fn create_protected_and_delete(client: &Client) -> Fallible {
-    let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
-        Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
-        created => created?.0,
+/// Describes a queue as a waiting recipe: `take` blocks until another client puts an item.
+/// The optional second argument is the item's priority or due time, if `put` needs one.
+macro_rules! waiting_for_item {
+    (|$client:ident| $queue:expr $(, $priority_or_time:expr)?) => {
+        waiting(
+            // Block: empty the queue.
+            async |$client| {
+                ensure_path(&$client, "/a", None).await?;
+                while $queue.try_take().await?.is_some() {}
+                Ok(())
+            },
+            // Wait.
+            async |$client| discard_value($queue.take().await),
+            // Unblock.
+            async |$client| discard_value($queue.put($($priority_or_time,)? b"item").await),
+        )
     };
-    // No recipe cleans up this node, so retry if an injected fault refuses the deletion.
-    match delete_recursive(client, &path).await {
-        Ok(_) => Ok(()),
-        Err(_) => discard_value(delete_recursive(client, &path).await),
-    }
 }
 
-async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
-    ensure_path(client, "/a/c", None).await?;
-    delete_recursive(client, "/a").await?;
-    ensure_path(client, "/a", None).await?;
-    require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
-    let mut walk = TreeWalk::new(client, "/a")?;
-    let mut count = 0;
-    while let Some(walked) = walk.next().await {
-        _ = walked?.node?;
-        count += 1;
-    }
-    // `/a` and `/a/b`. `/a/c` was deleted with the first tree.
-    assert_eq!(count, 2);
-    Ok(())
+// Recipes that wait: `waiting(block, wait, unblock)`. `wait` is pending until `unblock` has run.
+recipes! {
+    barrier: waiting(
+        async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
+        async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
+        async |client| discard_value(Barrier::new(&client, "/a")?.remove().await),
+    );
+    entering_a_double_barrier: waiting(
+        // Remove all members, so that the waiter is alone in a barrier that needs two.
+        async |client| discard_value(delete_recursive(&client, "/a").await),
+        async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
+        async |client| {
+            // Fake a second member that follows Curator's protocol: the last member to enter
+            // creates `ready`. If the waiter has not entered yet, it will create `ready` itself.
+            client.create("/a/other", b"").parents().await?;
+            if client.get_children("/a").await?.0.len() == 2 {
+                client.create("/a/ready", b"").await?;
+            }
+            Ok(())
+        },
+    );
+    leaving_a_double_barrier: waiting(
+        // `/a/other` is the second member: it lets the waiter enter, and then keeps it from
+        // leaving.
+        async |client| Ok(ensure_path(&client, "/a/other", None).await?),
+        async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
+        async |client| discard_value(delete_recursive(&client, "/a/other").await),
+    );
+    queue: waiting_for_item!(|client| Queue::new(&client, "/a")?);
+    exact_queue: waiting_for_item!(|client| Queue::new(&client, "/a")?.exact());
+    queue_in_turn: waiting_for_item!(|client| Queue::new(&client, "/a")?.in_turn());
+    priority_queue: waiting_for_item!(|client| PriorityQueue::new(&client, "/a")?, 1);
+    delay_queue: waiting_for_item!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
+    full_queue: waiting(
+        async |client| discard_value(Queue::new(&client, "/a")?.put(b"first").await),
+        async |client| discard_value(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
+        async |client| discard_value(Queue::new(&client, "/a")?.try_take().await),
+    );
 }
 
-fn discard_value<T>(result: Result<T, Error>) -> Fallible {
-    Ok(result.map(drop)?)
-}
-
-fn require_applied<T>(outcome: Outcome<T>) -> Fallible {
-    match outcome {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::NotApplied(_) => Err(Unconfirmed::NotApplied.into()),
-        Outcome::Unknown => Err(Unconfirmed::Unknown.into()),
-    }
-}
-
-/// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
-fn require_written<T>(result: Result<T, Error>) -> Fallible {
-    if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
+// Writes: `counted(make_calls, count_applied)`. The number of writes that the server has applied
+// must match the outcomes that the calls have reported.
+// With `counted_exactly`, the caller must learn the outcome even after a lost connection.
+recipes! {
+    number: counted(|client| calls_that_add(client, Effect::AtMostOnce), number_at_a);
+    exact_number: counted_exactly(|client| calls_that_add(client, Effect::ExactlyOnce), number_at_a);
+    updates: counted(|client| calls_that_append(Update::new(client, "/a").unwrap()), bytes_at_a);
+    exact_updates: counted_exactly(
+        |client| calls_that_append(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)),
+        bytes_at_a,
+    );
+    unique_updates: counted_exactly(
+        |client| calls_that_append(Update::new(client, "/a").unwrap().unique_writes()),
+        bytes_at_a,
+    );
+    transactions: counted(transactions_that_append, bytes_at_a);
+    puts: counted(|client| calls_that_put(Queue::new(client, "/a").unwrap()), children_of_a);
+    simple_puts: counted(
+        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)),
+        children_of_a,
+    );
+    exact_puts: counted_exactly(
+        |client| calls_that_put(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
+        children_of_a,
+    );
 }
 
 fn calls_that_add(client: &Client, effect: Effect) -> Calls {
@@ -488,6 +409,101 @@ fn bytes_at_a(env: &TestEnv) -> usize {
 
 fn children_of_a(env: &TestEnv) -> usize {
     env.children("/a").len()
+}
+
+// Other calls, which finish without help from another client (`OneShot`).
+// With `calls(handle, call)`, each call of a test uses the same handle.
+recipes! {
+    id_allocator: Recipe::OneShot(increasing_id_calls);
+    releases: Recipe::OneShot(|client| {
+        let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
+        calls(releases, async |releases| require_applied(releases.publish(&settings("text")).await?))
+    });
+    time_lease: Recipe::OneShot(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
+        discard_value(lease.try_obtain(Duration::from_secs(1)).await)
+    }));
+    multi_time_lease: Recipe::OneShot(|client| {
+        let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
+        calls(leases, async |leases| discard_value(leases.try_obtain(Duration::from_secs(1)).await))
+    });
+    queue_with_a_kept_list: Recipe::OneShot(|client| {
+        calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
+            // Put more than is taken, so that the cached child list never runs empty.
+            _ = (queue.put(b"one").await?, queue.put(b"two").await?);
+            discard_value(queue.take().await)
+        })
+    });
+    write_batcher: Recipe::OneShot(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
+        let number = count.get();
+        count.set(number + 1);
+        require_written(batcher.write(Op::create(format!("/a{number}"), b"")).await)
+    }));
+    protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
+    trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
+}
+
+fn increasing_id_calls(client: &Client) -> Calls {
+    // With blocks of one id, every call reaches the server.
+    let block_size = NonZeroU32::MIN;
+    let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), block_size);
+    // `take` needs `&mut self`, but the calls share their handle.
+    calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
+        Ok(id) => {
+            let previous = last.replace(id);
+            assert!(id > previous, "id {id} is not above the previous id {previous}");
+            Ok(())
+        }
+        // This error is expected after a test has restored a backup or deleted the counter.
+        Err(NumberError::WentBack { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    })
+}
+
+async fn create_protected_and_delete(client: &Client) -> Fallible {
+    let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
+        Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
+        created => created?.0,
+    };
+    // No recipe cleans up this node, so retry if an injected fault refuses the deletion.
+    match delete_recursive(client, &path).await {
+        Ok(_) => Ok(()),
+        Err(_) => discard_value(delete_recursive(client, &path).await),
+    }
+}
+
+async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
+    ensure_path(client, "/a/c", None).await?;
+    delete_recursive(client, "/a").await?;
+    ensure_path(client, "/a", None).await?;
+    require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
+    let mut walk = TreeWalk::new(client, "/a")?;
+    let mut count = 0;
+    while let Some(walked) = walk.next().await {
+        _ = walked?.node?;
+        count += 1;
+    }
+    // `/a` and `/a/b`. `/a/c` was deleted with the first tree.
+    assert_eq!(count, 2);
+    Ok(())
+}
+
+/// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
+fn require_written<T>(result: Result<T, Error>) -> Fallible {
+    if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
+}
+
+// Helpers that several kinds of recipe share.
+
+fn discard_value<T>(result: Result<T, Error>) -> Fallible {
+    Ok(result.map(drop)?)
+}
+
+fn require_applied<T>(outcome: Outcome<T>) -> Fallible {
+    match outcome {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::NotApplied(_) => Err(Unconfirmed::NotApplied.into()),
+        Outcome::Unknown => Err(Unconfirmed::Unknown.into()),
+    }
 }
 
 /// A wall clock that stands still, so that no test depends on real time.

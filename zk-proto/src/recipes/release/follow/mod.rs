@@ -49,7 +49,7 @@ enum ReadOutcome {
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
-    /// The release is incomplete, but the pointer has changed since.
+    /// As `Damaged`, but the pointer has changed during the read.
     PointerChanged,
     /// The pointer is missing or unchanged.
     Skipped,
@@ -85,6 +85,10 @@ impl<C: ReleaseCodec> Follower<C> {
         }
     }
 
+    /// Reads and publishes a release whenever the pointer changes or a retry is due.
+    ///
+    /// The pointer can change during a read. So `pointer` names the release that was read, while
+    /// `latest_pointer`, its state after the read, tells whether the view is stale by now.
     async fn watch_pointer(&self) -> Result<(), Error> {
         let mut pointer = self.cache.current();
         let mut backoffs = Backoffs::INITIAL;
@@ -94,17 +98,16 @@ impl<C: ReleaseCodec> Follower<C> {
                 None => (ReadOutcome::Skipped, pointer.clone()),
             };
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
-            // The view gets the revision of `pointer`, and the staleness of `latest_pointer`.
             self.publish(&pointer, &latest_pointer, outcome);
-            if retry_timer.is_some() {
+            let is_refused_or_damaged = retry_timer.is_some();
+            if is_refused_or_damaged {
                 // Wakes the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
             }
-            // If the pointer has changed during the read, handle that at once. Waiting would miss
-            // it, because `next_change_or_retry` reports only later changes.
             let changed_during_read =
                 latest_pointer.revision() != pointer.revision() || latest_pointer.is_stale != pointer.is_stale;
             pointer = if changed_during_read {
+                // Do not wait: `next_change_or_retry` reports only later changes.
                 latest_pointer
             } else {
                 self.next_change_or_retry(&latest_pointer, retry_timer).await?

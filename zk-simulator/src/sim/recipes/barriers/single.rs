@@ -1,8 +1,11 @@
 //! Simulates clients that set and remove [`Barrier`]s while others wait at them.
 //!
 //! A removed barrier must not reappear. Suppose a client cancels `set`, and then `remove` succeeds.
-//! The create of that `set` must not be applied afterwards. The one exception is a *late write*: a
-//! stalled server holds the create back, and delivers it after the session's later requests.
+//! The create of that `set` must not be applied afterwards. The one exception is a *late write*:
+//!
+//! 1. The client calls `set`. Its server stalls, and holds the create back.
+//! 2. The `set` is cancelled or fails, and a later call of the same session succeeds.
+//! 3. The stalled server delivers the create.
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
@@ -24,8 +27,7 @@ const BARRIERS: [&str; 2] = ["/gates/a", "/gates/b"];
 /// One wait in six is dropped after fewer than ten polls, unless it has finished.
 const CANCEL_WAIT: CancelOdds = CancelOdds { once_in: 6, max_polls: 10 };
 
-/// Tracks whether one client may still create one barrier. The `Registry` wraps it in an entry
-/// whose `task` field identifies that client.
+/// Tracks whether one client may still create one barrier.
 #[derive(Default)]
 pub(super) struct Setter {
     path: &'static str,
@@ -44,13 +46,14 @@ impl Setter {
 }
 
 /// Checks that the client that has created a barrier was still allowed to do so. Runs for each
-/// committed change.
+/// committed change, so a later removal cannot hide a wrong create.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = author_of(oracle, *zxid);
-    let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
-    // Only a barrier that a setter's current session has created can be attributed and checked.
-    let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
+    let mut setters_of_path = setters.all().into_iter().filter(|setter| setter.path == &**path);
+    // The registry stores each setter with its `task`. A create can be attributed to a setter, and
+    // thus checked, only if it comes from that task's current session.
+    let Some(setter) = setters_of_path.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
     let is_allowed_late_write = oracle.is_late_write(*zxid) && setter.take_late_write_allowance(session);
     ensure(setter.has_unresolved_set.get() || is_allowed_late_write, BarrierScript::CHECK, || {
         format!("client P{} created {path} at {zxid} without an unresolved `set`", setter.task.process_number())
@@ -71,8 +74,7 @@ impl Worker<BarrierScript> {
             return;
         }
         // Now all waiters must pass. Other clients may still finish a `set`, so keep removing
-        // barriers until the run shuts down (`Leaving`). These removals cannot hide a barrier that
-        // wrongly reappears, because `check_change` sees every committed create.
+        // barriers until the run shuts down (`Leaving`).
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await.is_ok() {
             for setter in setters.iter().filter(|setter| self.committed_tree_has(setter.path)) {
                 self.remove(setter, &self.barrier(setter.path)).await;
@@ -102,15 +104,18 @@ impl Worker<BarrierScript> {
         // `checked_call` returns `None` on an error. The error also fails the run, unless the
         // client has ended, or an injected quota or ACL at or below the barrier's path explains it.
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
-        // `None` means that the call was cancelled, and `Some(None)` that it has failed.
-        let is_set = outcome.flatten().is_some();
-        setter.has_unresolved_set.set(!is_set);
-        // A server may still hold the create of an earlier `set`, or of this one.
-        let has_abandoned_create = had_unresolved_set || !is_set;
-        if has_abandoned_create {
+        let is_cancelled_or_failed = matches!(outcome, None | Some(None));
+        if is_cancelled_or_failed {
+            // This `set` stays unresolved, and a server may still hold its create.
+            self.allow_late_write_if_stalled(setter);
+            return;
+        }
+        setter.has_unresolved_set.set(false);
+        if had_unresolved_set {
+            // A server may still hold the create of that earlier `set`.
             self.allow_late_write_if_stalled(setter);
         }
-        self.count_if(is_set, "barrier set");
+        self.count("barrier set");
     }
 
     /// Allows one late write if a stalled server is holding back the writes of this session.
@@ -135,6 +140,11 @@ impl Worker<BarrierScript> {
         let old_node_remains = self.committed_czxid(setter.path).is_some_and(|created| created <= zxid_before);
         self.require(!old_node_remains, || format!("{} was removed, and is still there", setter.path));
         self.count(if was_set { "barrier removed" } else { "nothing to remove" });
+        self.check_deleted_at_most_once(barrier, session, zxid_before);
+    }
+
+    /// Checks a `remove` call that began in `session`, after the transaction `zxid_before`.
+    fn check_deleted_at_most_once(&self, barrier: &Barrier, session: Option<SessionId>, zxid_before: Zxid) {
         let deletion_count = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
         // No other task of this process removes barriers, so this call made all these deletions.
         // The exception is a session that has ended, which deletes its ephemeral barrier.
@@ -173,8 +183,7 @@ impl Worker<BarrierScript> {
     /// Checks that a barrier was open at some point since the transaction `since`.
     fn check_was_open(&self, path: &str, since: Zxid) {
         let (has_changed, was_open) = self.oracle(|oracle| {
-            // A state is `None` while the node does not exist, which means that the barrier is
-            // open.
+            // A state is `None` while the node does not exist, so the barrier is open.
             let states = oracle.states(path, since, oracle.last());
             (states.len() > 1, states.iter().any(Option::is_none))
         });
