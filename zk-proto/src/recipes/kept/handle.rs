@@ -36,31 +36,6 @@ pub struct Kept {
     client: Client,
 }
 
-/// Read access to the state of a kept node. Unlike `Kept`, dropping it does not affect the node.
-#[derive(Clone, Debug)]
-pub(in crate::recipes) struct KeptObserver(Observable<SharedStatus>);
-
-impl KeptObserver {
-    pub(in crate::recipes) fn state(&self) -> KeptState {
-        self.0.get().state
-    }
-
-    pub(in crate::recipes) async fn changed(&self, known: &KeptState) {
-        self.0.wait_for(|status| (status.state != *known).then_some(())).await;
-    }
-
-    /// Returns the data that the node should have.
-    pub(in crate::recipes) fn data(&self) -> Bytes {
-        self.0.get().data
-    }
-
-    /// Returns whether the node is no longer kept, or is about to be given up.
-    pub(in crate::recipes) fn is_ending(&self) -> bool {
-        let status = self.0.get();
-        status.ending.is_some() || status.state == KeptState::Ended
-    }
-}
-
 impl Kept {
     pub(super) fn new(client: Client, spec: KeptSpec, data: Bytes) -> Self {
         let (publisher, status) = status_channel(&client, SharedStatus::new(data));
@@ -75,7 +50,7 @@ impl Kept {
     }
 
     pub(in crate::recipes) fn observer(&self) -> KeptObserver {
-        KeptObserver(self.status.clone())
+        KeptObserver(Observable::clone(&self.status))
     }
 
     /// Returns the client that keeps the node.
@@ -118,8 +93,8 @@ impl Kept {
             KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent: Sent::No })),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };
-        // After an earlier failure, first wait briefly for a new state. Otherwise a caller's retry
-        // loop would never yield, and could starve the client's driver.
+        // Delay a stored error briefly, unless the state changes. If it were returned at once, a
+        // caller's retry loop would never yield, and could starve the client's driver.
         if let failed @ KeptState::Failed(_) = self.state() {
             delay_error(&self.client, self.changed(&failed)).await;
         }
@@ -166,12 +141,13 @@ impl Kept {
     /// After an error, the client keeps trying to delete an ephemeral node in the background, until
     /// its session ends. A persistent node stays if the server has refused the delete.
     pub async fn remove(self) -> Result<(), Error> {
-        // For `Error::Ended`: a background task that has already ended cannot send the delete.
+        // Only a background task that is still running may send the delete.
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
         let outcome = |status: &SharedStatus| match &status.removed {
             Some(result) => Some(result.clone()),
-            None => (status.state == KeptState::Ended).then_some(Err(Error::Ended { end: End::Closed, sent })),
+            None if status.state == KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent })),
+            None => None,
         };
         self.client.with_request_timeout(self.status.wait_for(outcome)).await
     }
@@ -198,5 +174,30 @@ impl Kept {
 impl Drop for Kept {
     fn drop(&mut self) {
         self.end(if self.spec.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
+    }
+}
+
+/// Read access to the state of a kept node. Unlike `Kept`, dropping it does not affect the node.
+#[derive(Clone, Debug)]
+pub(in crate::recipes) struct KeptObserver(Observable<SharedStatus>);
+
+impl KeptObserver {
+    pub(in crate::recipes) fn state(&self) -> KeptState {
+        self.0.get().state
+    }
+
+    pub(in crate::recipes) async fn changed(&self, known: &KeptState) {
+        self.0.wait_for(|status| (status.state != *known).then_some(())).await;
+    }
+
+    /// Returns the data that the node should have.
+    pub(in crate::recipes) fn data(&self) -> Bytes {
+        self.0.get().data
+    }
+
+    /// Returns whether the node is no longer kept, or is about to be given up.
+    pub(in crate::recipes) fn is_ending(&self) -> bool {
+        let status = self.0.get();
+        status.ending.is_some() || status.state == KeptState::Ended
     }
 }

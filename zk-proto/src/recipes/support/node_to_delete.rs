@@ -69,8 +69,10 @@ impl NodeToDelete {
     }
 
     /// Finds the node, and waits until it may be deleted. Returns its path, or `None` if it does
-    /// not exist. A node that had to be searched for by a common prefix or a token is remembered as
-    /// `ByZxid`, for the retries.
+    /// not exist.
+    ///
+    /// Once their node is found and reserved, `ByCommonPrefix` and `ByToken` become `ByZxid`, so
+    /// that a retry deletes the same node and no other.
     async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         match self {
             Self::AtPath { path } => Ok(Some(path.clone())),
@@ -85,20 +87,20 @@ impl NodeToDelete {
                     return Ok(None);
                 };
                 let created = reservation.created();
-                // Remember the node, so that a retry deletes the same one and no other.
                 let tracker = LateWriteTracker::begin(client);
                 *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), tracker };
+                // Continue as in the `ByZxid` arm.
                 let is_there = wait_until_deletable(client, session, &path, created, tracker).await?;
                 Ok(is_there.then_some(path))
             }
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The token has just identified the node, so delete it at once. Switch to `ByZxid`
-                // for the retries. If another task holds the reservation, stay with `ByToken`.
+                // If another task holds the reservation, a retry searches by the token again.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }
+                // The token has just identified the node, so delete it at once.
                 Ok(Some(path))
             }
         }

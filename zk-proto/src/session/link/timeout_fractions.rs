@@ -9,7 +9,8 @@
 //! * A *round*, one attempt at each server, starts every 6 s / 2 = 3 s: the *round interval*.
 //!
 //! [`time_left`](super::time_left) recomputes these times as the budget shrinks. This file has
-//! their bounds. The times in parentheses are for the default session timeout of 10 s.
+//! their bounds, in four groups: before expiry, with guards, after a takeover, and after expiry.
+//! The times in parentheses are for the default session timeout of 10 s.
 
 use core::time::Duration;
 
@@ -41,13 +42,14 @@ pub(super) const MAX_SERVER_TICK: Fraction = Fraction::one_over(2);
 /// for differences between clocks, and for the delay of replies.
 pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 
-/// The minimum time that is divided among the attempts of a round (1 s).
+/// The minimum budget, before it is divided into parts (1 s).
 ///
 /// The session may outlive the budget until the end of a tick, so attempts still need enough time
 /// to succeed.
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
-/// The minimum time limit for an attempt (500 ms). Only a silent server among several gets less.
+/// The minimum time limit for an attempt, even if its part of the budget is smaller (500 ms).
+/// It does not apply to a silent server among several.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// The maximum to which a slow network raises an attempt's time limit (1 s).
@@ -76,8 +78,8 @@ pub(super) const WRITABLE_SEARCH_INTERVAL: Fraction = MIN_ROUND_INTERVAL;
 /// because missing a reachable server now loses the guards.
 pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
-/// The minimum time limit for an attempt at a silent server (250 ms). A client with guards shortens
-/// such attempts, so that the other servers get their turn. The guarantee for guards in
+/// Guards never shorten an attempt at a silent server below this (250 ms). They shorten such
+/// attempts so that the other servers get their turn. The guarantee for guards in
 /// `docs/guarantees.md`, section "Outages", assumes that connecting takes at most this long.
 pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
 

@@ -6,6 +6,9 @@
 //!
 //! A seed also shows how to reach the members. If the seed is `a:30000` and the configuration lists
 //! `a:2181`, the client assumes that a proxy maps the ports, and uses 30000 for all members.
+//!
+//! A seed's scheme, `tls://` or `tcp://`, says whether to use TLS. For a seed without a scheme, the
+//! client uses TLS if it has a TLS configuration.
 
 use super::*;
 
@@ -15,8 +18,8 @@ use super::*;
 /// A line is `server.N=host:quorum:election;plain;tls`. The last two are the client ports. Without
 /// a `version=` line, each different text counts as a new version.
 fn lists_after<const N: usize>(seeds: &str, configs: [&str; N]) -> [String; N] {
-    let has_tls = false;
-    let mut ensemble = Ensemble::new(seeds.parse().unwrap(), has_tls);
+    let has_tls_config = false;
+    let mut ensemble = Ensemble::new(seeds.parse().unwrap(), has_tls_config);
     configs.map(|config| ensemble.update(config).map(|servers| servers.to_string()).unwrap_or_default())
 }
 
@@ -80,6 +83,7 @@ fn members_keep_their_ports_when_the_only_seed_leaves() {
     struct Case<'a> {
         seeds: &'a str,
         lines: [&'a str; 3],
+        /// The list after server 1 has left, and after server 2 has left too.
         expected: [&'a str; 2],
     }
     let one_host = ["server.1=h:1:2;2181\n", "server.2=h:3:4;2182\n", "server.3=h:5:6;2183\n"];
@@ -89,15 +93,19 @@ fn members_keep_their_ports_when_the_only_seed_leaves() {
         // A proxy cannot map one port to three servers on one host. So the seed is not a member,
         // and stays in the list.
         Case { seeds: "h:30000", lines: one_host, expected: ["h:30000,h:2182,h:2183", "h:30000,h:2183"] },
-        // The seed is server 1. After it has left, the client still uses the ports that it has
-        // inferred from it: the TLS ports, or the proxy's port 30000.
+        // The seed is server 1. After that server has left, the client keeps to the seed's kind of
+        // port: the second client port, 2281, or the proxy's port, 30000.
         Case { seeds: "a:2281", lines: three_hosts, expected: ["b:2281,c:2281", "c:2281"] },
         Case { seeds: "a:30000", lines: three_hosts, expected: ["b:30000,c:30000", "c:30000"] },
     ];
     for Case { seeds, lines, expected } in cases {
-        // Server 1 leaves, then server 2. `expected` has the list after each of those changes.
-        let [_, rest @ ..] = lists_after(seeds, [&lines.concat(), &lines[1..].concat(), lines[2]]);
-        assert_eq!(rest, expected, "{seeds}");
+        let [server_1, server_2, server_3] = lines;
+        let all_servers = [server_1, server_2, server_3].concat();
+        let without_server_1 = [server_2, server_3].concat();
+
+        let [_, after_1_left, after_2_left] = lists_after(seeds, [&all_servers, &without_server_1, server_3]);
+
+        assert_eq!([after_1_left, after_2_left], expected, "{seeds}");
     }
 }
 
@@ -142,8 +150,8 @@ fn a_tls_client_avoids_plain_ports_unless_its_seed_opts_out() {
         Case { seeds: "tcp://balancer:80", config: new, expected: Some("tcp://balancer:80,tcp://zk1:2181") },
     ];
     for Case { seeds, config, expected } in cases {
-        let has_tls = true;
-        let servers = Ensemble::new(seeds.parse().unwrap(), has_tls).update(config);
+        let has_tls_config = true;
+        let servers = Ensemble::new(seeds.parse().unwrap(), has_tls_config).update(config);
         assert_eq!(servers.map(|servers| servers.to_string()).as_deref(), expected, "{seeds}");
     }
 }

@@ -21,7 +21,7 @@ pub async fn data_is_replaced_only_at_the_expected_version(context: TestContext)
     assert_eq!(stat.version, 1);
     assert_eq!(stat.data_length, 1);
     assert_eq!(error_code(client.set_data("/node", b"2").version(0).await), ErrorCode::BadVersion);
-    // Only -1 means "any version"; other negative versions match nothing.
+    // A negative version matches nothing. The exception, -1, has its own scenario below.
     assert_eq!(error_code(client.set_data("/node", b"2").version(-2).await), ErrorCode::BadVersion);
     assert_eq!(client.set_data("/node", b"").await.unwrap().version, 2);
     assert_eq!(error_code(client.set_data("/missing", b"").await), ErrorCode::NoNode);
@@ -64,8 +64,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
-/// The client rejects `.version(-1)`, because on the server -1 matches any version. Sending it
-/// would silently disable the check that the caller asked for.
+/// On the server, -1 matches any version, so `.version(-1)` would silently disable the check that
+/// the caller asked for. This scenario asserts that the client refuses to send it.
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();
