@@ -92,6 +92,7 @@ fn print_checks_and_violations(comparisons: &[(&str, usize)], violations: &[Viol
     }
 }
 
+/// Fails if a checker had nothing to compare, and so could not have found a violation.
 fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in comparisons {
         // Reads after a `sync` cannot be checked during leader changes, which may take up the whole
@@ -106,9 +107,10 @@ fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
 
 /// Lets the clients work under faults until the time is up, and then finish.
 ///
-/// The thread `process_owner` starts the client processes and injects their faults. `server_faults`
-/// waits for that start, and injects server faults. The calling thread stops both injections before
-/// it calls `finish`.
+/// 1. The thread `process_owner` starts the client processes.
+/// 2. It injects client faults, while the thread `server_faults` injects server faults.
+/// 3. The calling thread ends the schedule, waits until both stop injecting, and calls [`finish`].
+/// 4. Only then does `process_owner` exit, because that sends its processes a parent-death signal.
 fn run_clients(
     plan: &Plan,
     testbed: &Testbed,
@@ -121,16 +123,14 @@ fn run_clients(
         let (faults_ended_sender, faults_ended_receiver) = mpsc::channel();
         let (done_sender, done_receiver) = mpsc::channel::<()>();
         let process_owner = scope.spawn(move || {
-            let mut outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
+            let started = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
             _ = started_sender.send(());
-            if outcome.is_ok() && plan.has_client_faults {
-                // `^ 1` gives the client faults another seed than the server faults.
-                outcome = schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
+            let outcome = started.and_then(|()| inject_client_faults(plan, testbed, schedule));
+            if outcome.is_err() {
+                schedule.mark_failed();
             }
-            let outcome = outcome.inspect_err(|_| schedule.mark_failed());
             _ = faults_ended_sender.send(());
-            // The client processes get a parent-death signal when this thread exits. So stay alive
-            // until `finish` has returned and `done_sender` is dropped.
+            // Blocks until `done_sender` is dropped.
             _ = done_receiver.recv();
             outcome
         });
@@ -152,6 +152,15 @@ fn run_clients(
         let client_outcome = process_owner.join().expect("the process owner does not panic");
         client_outcome.and(finished)
     })
+}
+
+fn inject_client_faults(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> io::Result<()> {
+    if !plan.has_client_faults {
+        return Ok(());
+    }
+    // Use another seed than the server faults.
+    let seed = plan.seed ^ 1;
+    schedule.cause_client_faults(testbed, plan.session_timeout, seed)
 }
 
 /// Waits until the time is up, a fault-injecting thread fails, or a client process ends by itself.
@@ -176,20 +185,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.heal()?;
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
-    // The clients first finish their operations, and then report their caches for comparison.
-    // Each command starts a phase, and the collector counts the phases that a process has finished.
-    for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
-        testbed.collector.send_command(command);
-        let unfinished = testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT);
-        for process in unfinished {
-            let what = format!(
-                "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
-                testbed.processes[process].adapter.name()
-            );
-            let history = testbed.collector.history();
-            violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(MAX_LISTED_OPS)));
-        }
-    }
+    run_final_phases(testbed, violations);
     // Ephemeral nodes of killed processes stay until their sessions expire. That takes one session
     // timeout; the rest is a generous margin.
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
@@ -202,6 +198,23 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     // `history()` returns a mutex guard, so this changes the collector's own history.
     testbed.collector.history().final_state = Some(final_state);
     Ok(())
+}
+
+/// Tells the clients to finish their operations (phase 1), and then to report their caches for
+/// comparison (phase 2). Adds a violation for each process that takes too long.
+fn run_final_phases(testbed: &Testbed, violations: &mut Vec<Violation>) {
+    for (phase, command) in (1..).zip([FINISH, COMPARE]) {
+        testbed.collector.send_command(command);
+        let unfinished = testbed.collector.wait_phase_done(phase, FINISH_TIMEOUT);
+        for process in unfinished {
+            let what = format!(
+                "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
+                testbed.processes[process].adapter.name()
+            );
+            let history = testbed.collector.history();
+            violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(MAX_LISTED_OPS)));
+        }
+    }
 }
 
 /// Returns the operations that a client process has begun since its last start, and not finished.

@@ -12,7 +12,7 @@ use super::{
     entry::{Entry, Extras, Internal, Owner, WriteKind},
 };
 use crate::{
-    Instant, Zxid,
+    Chroot, Instant, Zxid,
     code::{ErrorCode, OpCode},
     record::ReplyHeader,
     request::MultiFailure,
@@ -45,7 +45,8 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(watch) = entry.watch() {
             self.complete_watch(watch, entry.op, header.err, zxid_before);
         }
-        if let (Some(sent), Owner::Caller { .. } | Owner::Detached { .. }) = (entry.sent, &entry.owner) {
+        let is_from_caller = matches!(entry.owner, Owner::Caller { .. } | Owner::Detached { .. });
+        if let Some(sent) = entry.sent.filter(|_| is_from_caller) {
             self.update_reply_stats(&entry, header.err, &body, sent);
             let is_get_data_or_children = bundle::fits_multi_read(entry.op);
             if is_get_data_or_children {
@@ -58,20 +59,9 @@ impl<T, W: Clone> Session<T, W> {
             Owner::Session(internal) => return self.complete_internal(&entry, internal, header.err, body),
             // The caller no longer waits.
             Owner::Detached { .. } => {}
-            Owner::Caller { tag, root, mut extras, .. } => {
+            Owner::Caller { tag, root, extras, .. } => {
                 let result = match header.err {
-                    ErrorCode::Ok => {
-                        let session = self.session_id();
-                        // A server without `create2` returns no `Stat`, so the client fills it in.
-                        let body = match extras.as_ref().and_then(|extras| extras.stat_fields) {
-                            Some(stat_fields) => stat_fields.complete(&body, header.zxid, session),
-                            None => body,
-                        };
-                        if body.len() >= Reply::LARGE_BYTES {
-                            self.record_buffer_size(&body, &mut extras);
-                        }
-                        Ok(Reply { zxid: header.zxid, session, body, root, extras })
-                    }
+                    ErrorCode::Ok => Ok(self.build_reply(header.zxid, body, root, extras)),
                     // A body may follow an error; it has no meaning.
                     error => Err(RequestError::Server(error)),
                 };
@@ -83,11 +73,25 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     #[inline(always)]
+    fn build_reply(&self, zxid: Zxid, body: Bytes, root: Chroot, mut extras: Option<Box<Extras>>) -> Reply {
+        let session = self.session_id();
+        // A server without `create2` returns no `Stat`, so the client fills it in.
+        let body = match extras.as_ref().and_then(|extras| extras.stat_fields) {
+            Some(stat_fields) => stat_fields.complete(&body, zxid, session),
+            None => body,
+        };
+        if body.len() >= Reply::LARGE_BYTES {
+            self.record_buffer_size(&body, &mut extras);
+        }
+        Reply { zxid, session, body, root, extras }
+    }
+
+    #[inline(always)]
     fn update_reply_stats(&mut self, entry: &Entry<T>, error: ErrorCode, body: &Bytes, sent: Instant) {
-        let has_caller = matches!(entry.owner, Owner::Caller { .. });
+        let caller_waits = matches!(entry.owner, Owner::Caller { .. });
         let is_ok = error == ErrorCode::Ok;
         let took_nanos = self.now.nanos_since(sent);
-        self.stats.answered(entry.op, has_caller.then_some(is_ok), took_nanos);
+        self.stats.answered(entry.op, caller_waits.then_some(is_ok), took_nanos);
         if !is_ok {
             self.stats.server_error(error);
         } else if entry.op == OpCode::Multi {
@@ -147,7 +151,8 @@ impl<T, W: Clone> Session<T, W> {
             // An `exists` of a *tracker*, which detects changes of one node's children.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
 
-            // This error concerns the session, not the request. It is handled after the match.
+            // The arms below must not take this for their request's error. It ends the session,
+            // in `end_if_sasl_required`.
             _ if error == ErrorCode::SessionClosedRequireSaslAuth => {}
 
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {

@@ -232,11 +232,10 @@ fn a_time_lease_has_one_holder_at_a_time() {
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let ours = new(&env.client, "us");
         let theirs = new(&env.other_client, "them");
-        // `several` and `ours` manage the same lease: a `MultiTimeLease` with a count of 1 can only
-        // pick `/a/0`, and both use the holder name "us". Using both exposes both recipes to
-        // faults.
-        let several = MultiTimeLease::new(&env.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
-        assert!(env.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
+        // To expose both recipes to faults, obtain the lease through a `MultiTimeLease`, and give
+        // it up through `ours`. A pool of one lease has only `/a/0`.
+        let our_pool = MultiTimeLease::new(&env.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
+        assert!(env.retry_once(async || our_pool.try_obtain(SECOND).await).await.is_some());
         // `Held` is a refusal: another holder has the lease.
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = env.retry_once(async || ours.give_up().await).await;
@@ -285,42 +284,50 @@ fn a_barrier_blocks_until_it_is_removed() {
     });
 }
 
+/// Enters the barrier, and retries once after a fault. Returns `None` if the attempt times out.
+async fn enter_with_retry(env: &TestEnv, barrier: &DoubleBarrier, limit: Duration) -> Option<DoubleBarrierGuard> {
+    if let Some(entered) = env.ok_unless_injected(barrier.enter_timeout(limit).await) {
+        return entered;
+    }
+    // A refused attempt may leave its node for a moment, and an immediate retry would count that
+    // node as the second member.
+    env.wait_for_retries().await;
+    barrier.enter_timeout(limit).await.unwrap()
+}
+
+/// How long a member of a double barrier sleeps before it enters, and before it leaves.
+#[derive(Clone, Copy)]
+struct Delays {
+    enter_ms: u64,
+    leave_ms: u64,
+}
+
 #[test]
 fn a_double_barrier_leaves_no_member_stuck() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
         let ours = new(&env.client);
         let theirs = new(&env.other_client);
-        // As `retry_once`, but waits before the retry. A refused attempt may leave its node for a
-        // moment, and the retry would count that node as the second member.
-        let enter = async |limit| match env.ok_unless_injected(ours.enter_timeout(limit).await) {
-            Some(entered) => entered,
-            None => {
-                env.wait_for_retries().await;
-                ours.enter_timeout(limit).await.unwrap()
-            }
-        };
         // The barrier needs two members, so entering alone times out.
-        assert!(enter(SECOND).await.is_none());
+        assert!(enter_with_retry(&env, &ours, SECOND).await.is_none());
 
-        // In the first round, we enter first and leave last. In the second, the other member does.
-        // A delay of 20 s keeps that order even if we wait 12 s to retry.
-        for (our_entry_delay_ms, our_exit_delay_ms) in [(0, 20_000), (20_000, 0)] {
-            let their_entry_delay_ms = our_exit_delay_ms;
-            let their_exit_delay_ms = our_entry_delay_ms;
+        // A delay of 20 s keeps the members' order even if we wait 12 s to retry.
+        let leaves_last = Delays { enter_ms: 0, leave_ms: 20_000 };
+        let enters_last = Delays { enter_ms: 20_000, leave_ms: 0 };
+        for (our_delays, their_delays) in [(leaves_last, enters_last), (enters_last, leaves_last)] {
             let our_part = async {
-                env.sleep_ms(our_entry_delay_ms).await;
+                env.sleep_ms(our_delays.enter_ms).await;
                 // Our attempt can fail after its node has helped to open the barrier. The other
                 // member may then finish the round without us, so our retry waits alone and times
                 // out.
-                let Some(inside) = enter(SECOND * 60).await else { return };
-                env.sleep_ms(our_exit_delay_ms).await;
+                let Some(inside) = enter_with_retry(&env, &ours, SECOND * 60).await else { return };
+                env.sleep_ms(our_delays.leave_ms).await;
                 env.ok_unless_injected(inside.leave().await);
             };
             let their_part = async {
-                env.sleep_ms(their_entry_delay_ms).await;
+                env.sleep_ms(their_delays.enter_ms).await;
                 let inside = theirs.enter().await.unwrap();
-                env.sleep_ms(their_exit_delay_ms).await;
+                env.sleep_ms(their_delays.leave_ms).await;
                 inside.leave().await.unwrap();
             };
             // The check is that both parts finish: our fault must not leave the other member stuck.

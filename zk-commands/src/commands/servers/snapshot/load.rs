@@ -32,8 +32,8 @@ pub(super) struct LoadedTree {
     /// The last transaction that the tree contains.
     pub(super) last: Zxid,
     pub(super) digest: DigestCheck,
-    /// Set if the files lack the server's newest transactions. The command prints the older tree,
-    /// and then returns this failure.
+    /// Set if the logs end before the zxid in a snapshot's file name, so that `tree` is outdated.
+    /// The command prints the tree, and then returns this failure.
     pub(super) incomplete_log_failure: Option<Failure>,
 }
 
@@ -60,37 +60,38 @@ impl LoadedTree {
         // Only the final tree matters, so the callback ignores each transaction.
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;
-        // `incomplete_log_failure` is set if the logs end before the zxid in a snapshot's file name. That is
-        // fatal if the user asked for a specific moment. Otherwise the older tree is still useful.
         match replayed.incomplete_log_failure {
             None => check_moment_reached(&files, at, last)?,
+            // The logs end too early, and the user asked for a specific moment.
             Some(failure) if at.is_some() => return Err(failure),
+            // The user asked for the latest tree, so an older one is still useful.
             Some(_) => {}
         }
 
+        // If the logs skip an epoch, a file may be missing. Only a matching digest rules that out.
         let digest = match matches_digest(&replayed.tree, replayed.digest) {
             Some(true) => DigestCheck::Matches,
-            Some(false) => DigestCheck::Differs,
-            None => DigestCheck::NotChecked,
+            Some(false) => {
+                replayed.print_possible_gaps();
+                report_wrong_digest(last, ignores_digest)?;
+                DigestCheck::Differs
+            }
+            None => {
+                replayed.print_possible_gaps();
+                DigestCheck::NotChecked
+            }
         };
-        // Warn of epochs that the logs skip: either their leader wrote nothing, or a log file is
-        // missing. A matching digest shows that nothing is missing.
-        if digest != DigestCheck::Matches {
-            replayed.print_possible_gaps();
-        }
-        if digest == DigestCheck::Differs {
-            report_wrong_digest(last, ignores_digest)?;
-        }
         Ok(Self { tree: replayed.tree, last, digest, incomplete_log_failure: replayed.incomplete_log_failure })
     }
 
     fn of_single_snapshot(path: &Path) -> Result<Self, Failure> {
         let (tree, trailer) = read_snapshot(path, Scope::All)?;
         let last = last_possible_zxid(&tree, &trailer);
-        let digest = trailer.digest.map(|stored| TxnDigest { version: stored.version, tree_digest: stored.digest });
-        // Snapshots are fuzzy, so a mismatch does not prove damage: it counts as "not checked".
-        let is_verified = matches_digest(&tree, digest) == Some(true);
-        if digest.is_some() && !is_verified {
+        let stored_digest =
+            trailer.digest.map(|stored| TxnDigest { version: stored.version, tree_digest: stored.digest });
+        // The tree can change while a server writes it, so a mismatch does not prove damage.
+        let is_verified = matches_digest(&tree, stored_digest) == Some(true);
+        if stored_digest.is_some() && !is_verified {
             let what =
                 "the server wrote this file while it processed requests, so it may contain only some of their changes";
             note(format_args!("zk: {}: {what}; pass the whole folder to add the rest", path.display()));
@@ -121,9 +122,14 @@ impl LoadedTree {
             let object: Map<_, _> = summary.into_iter().map(|(name, value)| (name.to_string(), value)).collect();
             return output.value(&object.into());
         }
-        summary.iter().try_for_each(|(name, value)| {
-            output.line(format_args!("{name} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
-        })
+        for (name, value) in &summary {
+            let unquoted = match value {
+                Value::String(text) => text.clone(),
+                number => number.to_string(),
+            };
+            output.line(format_args!("{name} {unquoted}"))?;
+        }
+        Ok(())
     }
 }
 
@@ -144,10 +150,10 @@ fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result
         return Ok(());
     }
     if !files.has_logs() {
-        // Two cases are fatal:
-        // * `at` is set, but the replay cannot advance to it from the snapshot.
-        // * The snapshot is that of a server's first start (zxid 0), so all data is in the logs.
-        if at.is_some() || last == Zxid(0) {
+        // At its first start, a server writes a snapshot with zxid 0.
+        let is_all_data_in_logs = last == Zxid(0);
+        let needs_replay = at.is_some() || is_all_data_in_logs;
+        if needs_replay {
             return Err(Failure::new(Exit::Other, NO_LOGS));
         }
         note(format_args!("zk: this is the tree of the snapshot {last}; {NO_LOGS}"));

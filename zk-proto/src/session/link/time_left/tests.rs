@@ -71,7 +71,7 @@ fn the_next_round_starts_within_half_of_the_budget() {
     assert_backoff(time_left(0), round_took(0), 400..=800);
 }
 
-/// A round is `Open` until each of its servers (`targets`) has had an attempt. The back-offs
+/// A round is `InProgress` until each of its servers (`targets`) has had an attempt. The back-offs
 /// between those attempts share a quarter of the interval, which leaves most of it for connecting.
 #[test]
 fn backoffs_within_a_round_share_a_quarter_of_the_interval() {
@@ -96,17 +96,20 @@ fn a_backoff_within_the_limit_is_unchanged() {
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
     let attempt = |left_ms, candidate| time_left(left_ms).attempt_timeout(candidate, FAST_CONNECT).as_millis();
-    let responsive = |silent_servers, servers| Candidate { is_silent: false, silent_servers, servers };
-    let silent = |silent_servers, servers| Candidate { is_silent: true, silent_servers, servers };
 
-    // With 13 s left, the budget is 12 s. `(2, 3)` means that two of three servers are silent.
-    assert_eq!(attempt(13_000, responsive(0, 3)), 3_000, "4 parts: 3 responsive + 1 retry");
-    assert_eq!(attempt(13_000, responsive(2, 3)), 4_000, "3 parts: 1 responsive + 1 silent + 1 retry");
-    assert_eq!(attempt(13_000, silent(2, 3)), 2_000, "the two silent servers split their part");
+    // With 13 s left, the budget is 12 s.
+    let all_responsive = Candidate { is_silent: false, silent_servers: 0, servers: 3 };
+    assert_eq!(attempt(13_000, all_responsive), 3_000, "4 parts: 3 responsive + 1 retry");
+    let last_responsive = Candidate { is_silent: false, silent_servers: 2, servers: 3 };
+    assert_eq!(attempt(13_000, last_responsive), 4_000, "3 parts: 1 responsive + 1 silent + 1 retry");
+    let one_of_two_silent = Candidate { is_silent: true, silent_servers: 2, servers: 3 };
+    assert_eq!(attempt(13_000, one_of_two_silent), 2_000, "the two silent servers split their part");
+
     // With no time left, the session may still be alive. So the client plans with 1,600 ms
-    // (`MIN_ATTEMPT_BUDGET`), here divided by 3 parts and by 2 silent servers.
-    assert_eq!(attempt(0, silent(2, 3)), 266);
-    assert_eq!(attempt(0, silent(100, 101)), 50, "`SHORTEST_ATTEMPT`");
+    // (`MIN_ATTEMPT_BUDGET`).
+    assert_eq!(attempt(0, one_of_two_silent), 1_600 / 3 / 2, "the two silent servers split one of 3 parts");
+    let one_of_many_silent = Candidate { is_silent: true, silent_servers: 100, servers: 101 };
+    assert_eq!(attempt(0, one_of_many_silent), 50, "no attempt is shorter than `SHORTEST_ATTEMPT`");
 }
 
 /// No other server needs time, so the only one gets a long attempt, in case it is slow. That
@@ -116,9 +119,13 @@ fn an_attempt_at_the_only_server_leaves_time_for_three_retries() {
     for is_silent in [false, true] {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
-        // An attempt at the only server gets at least 800 ms (`MIN_ATTEMPT`), even if it is silent.
-        // So three retries need 2,400 ms. No reserve is subtracted: 12,000 left - 2,400 = 9,600.
-        assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
+        // `MIN_ATTEMPT`, which applies even if the server is silent.
+        let min_attempt = 800;
+        // The attempt gets all time that the retries do not need, without a reserve.
+        assert_eq!(attempt(12_000), 12_000 - 3 * min_attempt);
+        assert_eq!(attempt(3_400), 3_400 - 3 * min_attempt);
+        assert_eq!(attempt(900), min_attempt);
+        assert_eq!(attempt(0), min_attempt);
     }
 }
 
@@ -173,9 +180,10 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took_to_connect() {
     let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
     let attempt =
         |last_connect_time| time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis();
-    // A fast network gets 200 ms: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
-    // The upper limit, `MAX_EXTENDED_ATTEMPT`, is 1,600 ms.
-    assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
+    // The normal limit: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
+    assert_eq!(attempt(0), 200);
+    assert_eq!(attempt(300), 2 * 300);
+    assert_eq!(attempt(5_000), 1_600, "`MAX_EXTENDED_ATTEMPT` limits the extra time");
 }
 
 /// Guards, such as held locks, expire before the session does: here in 1 s instead of 5 s. So the
@@ -184,15 +192,15 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took_to_connect() {
 #[test]
 fn guards_shorten_only_attempts_at_silent_servers() {
     let session = time_left(5_000);
-    let next = Candidate { is_silent: false, silent_servers: 1, servers: 3 };
+    let responsive = Candidate { is_silent: false, silent_servers: 1, servers: 3 };
+    let silent = Candidate { is_silent: true, ..responsive };
     let attempt =
         |candidate| session.with_guards(Some(Duration::from_secs(1))).attempt_timeout(candidate, FAST_CONNECT);
 
-    assert_eq!(attempt(next), session.attempt_timeout(next, FAST_CONNECT));
+    assert_eq!(attempt(responsive), session.attempt_timeout(responsive, FAST_CONNECT));
     // The guards' 1 s is simply split among the three servers, without a reserve or a retry. That
-    // gives 333 ms, but the minimum is 400 ms (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`), which
-    // equals `TIMEOUT / 40`.
-    assert_eq!(attempt(Candidate { is_silent: true, ..next }), TIMEOUT / 40);
+    // gives 333 ms, but the minimum is 400 ms (`MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS`).
+    assert_eq!(attempt(silent), Duration::from_millis(400));
 }
 
 #[test]
