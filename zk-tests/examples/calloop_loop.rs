@@ -53,7 +53,7 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
     let (client, driver) = Builder::new(servers)?.build(seed());
     let mut zookeeper = ZooKeeper::new(driver, Waker::from(Arc::new(LoopWaker(events.get_signal()))));
 
-    // calloop polls the futures that replies have woken.
+    // calloop's executor polls `work`, and the callback stores its result in `outcome`.
     let (futures, scheduler) = executor()?;
     events.handle().insert_source(futures, |result, (), outcome| *outcome = result)?;
     scheduler.schedule(work(client))?;
@@ -71,15 +71,6 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
 }
 
 // The program's part.
-
-/// Interrupts calloop's wait when the driver has new work.
-pub(crate) struct LoopWaker(pub(crate) LoopSignal);
-
-impl Wake for LoopWaker {
-    fn wake(self: Arc<Self>) {
-        self.0.wakeup();
-    }
-}
 
 /// Creates a node, watches another thread change it, and closes the session.
 async fn work(client: Client) -> Outcome {
@@ -115,6 +106,15 @@ fn seed() -> [u8; 32] {
 }
 
 // The loop's part.
+
+/// Interrupts calloop's wait when the driver has new work.
+pub(crate) struct LoopWaker(pub(crate) LoopSignal);
+
+impl Wake for LoopWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wakeup();
+    }
+}
 
 /// The client's driver and its sockets.
 pub(crate) struct ZooKeeper {

@@ -3,6 +3,13 @@
 //! The sequence numbers in the child list normally decide. But once the server's counter is
 //! exhausted, nodes can be *tied*: they have the same number. The older node is then ahead, so the
 //! contender has to read the `czxid` of each tied node.
+//!
+//! A tied node may be gone by the time it is read. Its owner may have *downgraded* a write lock to
+//! a read lock, which replaces the node with one of a lower number. The list lacks that new node,
+//! so a contender that seems to be first needs a second round:
+//!
+//! 1. `position` returns `FirstUnlessDowngraded`.
+//! 2. The caller lists the children again, and calls `position` with `AssumeOwnIsOldest`.
 
 use super::{
     Contender, ContenderQueue,
@@ -19,17 +26,15 @@ pub(super) enum Position<'a> {
     Missing,
     First,
     After(&'a str),
-    /// No listed node is ahead, but a tied node has been deleted since the list was read. Its owner
-    /// may have *downgraded* a write lock to a read lock. That replaces its node with one of a
-    /// lower number, which would be ahead. The caller must list again to find out.
+    /// No listed node is ahead, but a tied node has been deleted since the list was read.
     FirstUnlessDowngraded,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TieBreak {
     ReadCzxids,
-    /// Skips the reads, because the previous call has returned `FirstUnlessDowngraded` and so found
-    /// no older tied node. Otherwise, each tied waiter that leaves could force another list.
+    /// The first round has found no older tied node. If the second read the nodes too, each tied
+    /// waiter that leaves could force yet another round.
     AssumeOwnIsOldest,
 }
 
@@ -49,7 +54,7 @@ impl ContenderQueue {
             Place::Tied(tied) => tied,
         };
         if tie_break == TieBreak::AssumeOwnIsOldest {
-            // No `czxid` is read, and only a lower number can be ahead.
+            // Only a lower number can be ahead.
             tied.clear();
         }
 

@@ -21,6 +21,7 @@ impl<T, W: Clone> Session<T, W> {
     /// the queued requests that concern only this link, or may depend on a lost write.
     pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
         let refused_ops = ready.refused_ops;
+        // A link that never replied may have been broken from the start, so no read is blamed.
         let has_link_replied = ready.has_replied;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_link_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
@@ -41,14 +42,10 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// That is the oldest lost or queued write that the program has made directly
-    /// (`WriteKind::Program`). Writes that allow a resend are exempt. Suppose that a write of a
-    /// recipe, such as a lock, is lost while these writes are queued:
-    ///
-    /// 1. Another recipe's write. It is kept, because recipes await the writes they depend on.
-    /// 2. The program's create of `/a`. It is the first to fail, because a program may pipeline
-    ///    writes that depend on each other.
-    /// 3. A later write. It fails even if it is a recipe's, because it may refer to `/a`.
+    /// The program may pipeline writes that depend on each other, whereas a recipe, such as a lock,
+    /// awaits the writes that it depends on. So the failures begin at the program's oldest lost or
+    /// queued write. Later writes fail even if they are a recipe's, because they may refer to a
+    /// node that the program's write creates. Writes that allow a resend are exempt.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -57,14 +54,14 @@ impl<T, W: Clone> Session<T, W> {
         writes.find(|entry| entry.write_kind == WriteKind::Program).map(|entry| entry.id)
     }
 
-    /// Shrinks later read batches or `setWatches` frames if one was in flight on the lost link: its
-    /// size may have caused the disconnect.
+    /// Shrinks later *bundles* (batched reads) or `setWatches` frames if one was in flight on the
+    /// lost link: its size may have caused the disconnect.
     pub(super) fn shrink_combined_requests(&mut self, ready: &mut Ready<T>) {
         /// Frames up to this size are not shrunk: any usable `jute.maxbuffer` admits them.
         const SMALL_FRAME_BYTES: usize = 2 << 10;
         // This also marks the reads to be resent one by one.
-        let had_batch = ready.dissolve_bundles();
-        if had_batch {
+        let had_bundle = ready.dissolve_bundles();
+        if had_bundle {
             self.bundling.note_lost_bundle();
         }
         // The server works in order, so the oldest unanswered frame is the suspect.

@@ -116,10 +116,11 @@ impl Probe {
         }
     }
 
-    /// Returns the result of a probe whose connection ended before a complete answer. If the server
-    /// had accepted it, the cause is not a missing leader: such a server still answers `srvr`.
+    /// Returns the result of a probe whose connection ended before a complete answer.
     pub(crate) fn answer_on_close(&self) -> Answer {
-        if self.question == Question::IsServing && self.stage != Stage::Dialing {
+        let was_accepted = self.stage != Stage::Dialing;
+        if self.question == Question::IsServing && was_accepted {
+            // Even a server without a leader answers `srvr`, so the close has another cause.
             Answer::ServerStatus(ServerStatus::Closed)
         } else {
             Answer::Inconclusive
@@ -159,20 +160,28 @@ impl<T, W: Clone> Session<T, W> {
         if probe.question == Question::IsServing {
             return;
         }
-        // The session may have connected or disconnected since the probe began.
-        let is_connected = matches!(self.phase, Phase::Ready(_));
-        let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
+        // The other probes seek a better server, or test whether all servers are behind.
         match answer {
             Answer::Writable => self.move_to_probed(&probe.server),
             // This server would refuse the session, so no search may move there. If all servers are
             // behind, the session ends.
             Answer::LastZxid(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
-            // A preferred server is available and up to date.
-            Answer::LastZxid(_) if seeks_preferred => self.move_to_probed(&probe.server),
-            // The probe has not shown that all servers are behind, so restart the count of closed
-            // handshakes that triggers these probes.
-            Answer::LastZxid(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
-            Answer::LastZxid(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
+            Answer::LastZxid(_) if self.seeks_preferred_server() => self.move_to_probed(&probe.server),
+            Answer::LastZxid(_) | Answer::Inconclusive => self.restart_closed_handshake_count(),
+            Answer::ServerStatus(_) => {}
+        }
+    }
+
+    fn seeks_preferred_server(&self) -> bool {
+        matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some())
+    }
+
+    /// During an outage, closed handshakes trigger the test whether all servers are behind. An
+    /// answer that does not show its server to be behind starts that count again.
+    fn restart_closed_handshake_count(&mut self) {
+        let is_connected = matches!(self.phase, Phase::Ready(_));
+        if !is_connected {
+            self.closed_handshakes = None;
         }
     }
 }
