@@ -2,7 +2,7 @@
 //! must return or be cancellable by a timeout, and the client must still work afterwards.
 //!
 //! A client and its driver run against the in-memory server, in virtual time. The first input byte
-//! selects the recipe. The rest supplies the nodes.
+//! (`choice`) selects the recipe and its variant. The rest supplies the nodes.
 
 use std::{
     future::Future,
@@ -123,158 +123,173 @@ async fn call_with_timeout(client: &Client, choice: u8) {
     let _ = client.timeout(limit, call_recipe(client, choice)).await;
 }
 
-/// Calls those methods of a recipe that read nodes. The recipes are numbered consecutively across
-/// the four functions below.
+/// Selects a recipe, and calls those of its methods that read nodes.
 async fn call_recipe(client: &Client, choice: u8) -> CallResult {
     match choice % RECIPE_COUNT {
-        0..5 => call_coordination_recipe(client, choice).await,
-        5..10 => call_queue(client, choice).await,
-        10..17 => call_shared_data_recipe(client, choice).await,
-        _ => call_other_recipe(client, choice).await,
-    }
-}
-
-async fn call_coordination_recipe(client: &Client, choice: u8) -> CallResult {
-    match choice % RECIPE_COUNT {
-        0 => {
-            let layout = one_of_two(choice, [LockLayout::Curator, LockLayout::Kazoo]);
-            let lock = Lock::new(client, "/r")?.layout(layout);
-            lock.contenders().await?;
-            if let Some(guard) = lock.acquire_timeout(SHORT_TIMEOUT).await? {
-                guard.release().await?;
-            }
-        }
-        1 => {
-            let layout = one_of_two(choice, [RwLockLayout::Curator, RwLockLayout::Kazoo]);
-            let lock = RwLock::new(client, "/r")?.layout(layout);
-            lock.contenders().await?;
-            if let Some(guard) = lock.read_timeout(SHORT_TIMEOUT).await? {
-                guard.release().await?;
-            }
-            drop(lock.try_write().await?);
-        }
-        2 => {
-            let layout = one_of_two(choice, [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo]);
-            drop(Semaphore::new(client, "/r", 2)?.layout(layout).try_acquire().await?);
-        }
-        3 => {
-            let layout = one_of_two(choice, [ElectionLayout::Curator, ElectionLayout::Kazoo]);
-            let observer = LeaderObserver::new(client, "/r")?.layout(layout);
-            observer.participants().await?;
-            LeaderLatch::new(client, "/r")?.layout(layout).participants().await?;
-        }
-        _ => {
-            let layout = one_of_two(choice, [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo]);
-            drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(SHORT_TIMEOUT).await?);
-        }
-    }
-    Ok(())
-}
-
-async fn call_queue(client: &Client, choice: u8) -> CallResult {
-    match choice % RECIPE_COUNT {
-        5 => {
-            let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
-            let queue = Queue::new(client, "/r")?.layout(one_of_four(choice, layouts));
-            queue.peek().await?;
-            drop(queue.try_take().await?);
-        }
-        6 => {
-            let layouts = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
-            let queue = PriorityQueue::new(client, "/r")?.layout(one_of_three(choice, layouts));
-            queue.len().await?;
-            drop(queue.try_take().await?);
-        }
+        0 => call_lock(client, choice).await?,
+        1 => call_rw_lock(client, choice).await?,
+        2 => call_semaphore(client, choice).await?,
+        3 => call_election(client, choice).await?,
+        4 => call_double_barrier(client, choice).await?,
+        5 => call_queue(client, choice).await?,
+        6 => call_priority_queue(client, choice).await?,
         7 => drop(DelayQueue::new(client, "/r", fixed_clock)?.try_take().await?),
-        8 => {
-            let layouts = [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
-            let queue = WorkQueue::new(client, "/r")?.layout(one_of_four(choice, layouts));
-            drop(queue.try_take().await?);
-        }
-        _ => {
-            let queue = IdQueue::new(client, "/r")?;
-            queue.remove("my_id").await?;
-            drop(queue.try_take().await?);
-        }
-    }
-    Ok(())
-}
-
-async fn call_shared_data_recipe(client: &Client, choice: u8) -> CallResult {
-    match choice % RECIPE_COUNT {
-        10 => {
-            let layouts = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
-            Group::new(client, "/r")?.layout(one_of_three(choice, layouts)).members()?.synced().await?;
-        }
+        8 => call_work_queue(client, choice).await?,
+        9 => call_id_queue(client).await?,
+        10 => call_group(client, choice).await?,
         11 => drop(SharedValue::new(client, "/r", Count)?.ready().await?),
         12 => drop(SharedMap::new(client, "/r", Utf8)?.ready().await?),
-        13 => {
-            let releases = ConfigReleases::new(client, "/r", RawSettings)?;
-            releases.list().await?;
-            releases.prune().await?;
-        }
-        14 => {
-            let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
-            let number = AtomicNumber::new(client, "/r")?.layout(one_of_three(choice, layouts));
-            number.get().await?;
-            _ = number.add(i64::MAX).await?;
-            IdAllocator::new(number, NonZeroU32::MIN).take().await?;
-        }
-        15 => {
-            let discovery = discovery::Discovery::new(client, "/r")?;
-            discovery.services().await?;
-            discovery.directory("svc")?.synced().await?;
-        }
-        _ => drop(TimeLease::new(client, "/r", "me", fixed_clock)?.try_obtain(SHORT_TIMEOUT).await?),
-    }
-    Ok(())
-}
-
-async fn call_other_recipe(client: &Client, choice: u8) -> CallResult {
-    match choice % RECIPE_COUNT {
+        13 => call_config_releases(client).await?,
+        14 => call_atomic_number(client, choice).await?,
+        15 => call_discovery(client).await?,
+        16 => drop(TimeLease::new(client, "/r", "me", fixed_clock)?.try_obtain(SHORT_TIMEOUT).await?),
         17 => drop(ChildrenCache::new(client, "/r")?.synced().await?),
         18 => drop(TreeCache::new(client, "/")?.synced().await?),
-        19 => {
-            let mut walk = TreeWalk::new(client, "/")?;
-            while let Some(node) = walk.next().await {
-                node?;
-            }
-        }
+        19 => call_tree_walk(client).await?,
         20 => drop(Barrier::new(client, "/r")?.remove().await?),
         21 => drop(NodeCache::new(client, "/r")?.when(|view| view.is_initialized().then_some(())).await?),
-        22 => {
-            let policy = one_of_two(choice, [OnForeign::Wait, OnForeign::Steal]);
-            KeptNode::new(client, "/r/a")?.on_foreign(policy).keep().established().await?;
-        }
+        22 => call_kept_node(client, choice).await?,
         23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.try_acquire().await?),
         24 => drop(Partitioner::new(client, "/r", ["a", "b"])?.join("me")?.next().await?),
         25 => drop(Update::new(client, "/r")?.run(|_| Change::set("new")).await?),
-        26 => {
-            let ops = [Op::delete("/r/a", None), Op::create("/r/new", b"")];
-            let mut writes = BulkWrites::new(client, ops);
-            while writes.next().await.is_some() {}
-            WriteBatcher::new(client).write(Op::delete("/r/new", None)).await?;
-        }
+        26 => call_bulk_writes(client).await?,
         _ => drop(delete_recursive(client, "/r").await?),
     }
     Ok(())
 }
 
-// These reuse the byte `choice` to select a variant of the recipe, such as Curator's or kazoo's
-// node layout. Recipe 0, for example, is selected by 0, 28, 56 and so on. Those bytes all have the
-// same remainder modulo 2 and 4, so `one_of_two` and `one_of_four` use the high bits instead.
-
-fn one_of_two<T: Copy>(choice: u8, options: [T; 2]) -> T {
-    options[usize::from(choice / 128)]
+async fn call_lock(client: &Client, choice: u8) -> CallResult {
+    let layout = variant(choice, [LockLayout::Curator, LockLayout::Kazoo]);
+    let lock = Lock::new(client, "/r")?.layout(layout);
+    lock.contenders().await?;
+    if let Some(guard) = lock.acquire_timeout(SHORT_TIMEOUT).await? {
+        guard.release().await?;
+    }
+    Ok(())
 }
 
-fn one_of_three<T: Copy>(choice: u8, options: [T; 3]) -> T {
-    // `RECIPE_COUNT` is not divisible by 3, so here the remainder does vary for each recipe.
-    options[usize::from(choice % 3)]
+async fn call_rw_lock(client: &Client, choice: u8) -> CallResult {
+    let layout = variant(choice, [RwLockLayout::Curator, RwLockLayout::Kazoo]);
+    let lock = RwLock::new(client, "/r")?.layout(layout);
+    lock.contenders().await?;
+    if let Some(guard) = lock.read_timeout(SHORT_TIMEOUT).await? {
+        guard.release().await?;
+    }
+    drop(lock.try_write().await?);
+    Ok(())
 }
 
-fn one_of_four<T: Copy>(choice: u8, options: [T; 4]) -> T {
-    options[usize::from(choice / 64)]
+async fn call_semaphore(client: &Client, choice: u8) -> CallResult {
+    let layout = variant(choice, [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo]);
+    drop(Semaphore::new(client, "/r", 2)?.layout(layout).try_acquire().await?);
+    Ok(())
+}
+
+async fn call_election(client: &Client, choice: u8) -> CallResult {
+    let layout = variant(choice, [ElectionLayout::Curator, ElectionLayout::Kazoo]);
+    let observer = LeaderObserver::new(client, "/r")?.layout(layout);
+    observer.participants().await?;
+    LeaderLatch::new(client, "/r")?.layout(layout).participants().await?;
+    Ok(())
+}
+
+async fn call_double_barrier(client: &Client, choice: u8) -> CallResult {
+    let layout = variant(choice, [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo]);
+    drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(SHORT_TIMEOUT).await?);
+    Ok(())
+}
+
+async fn call_queue(client: &Client, choice: u8) -> CallResult {
+    let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
+    let queue = Queue::new(client, "/r")?.layout(variant(choice, layouts));
+    queue.peek().await?;
+    drop(queue.try_take().await?);
+    Ok(())
+}
+
+async fn call_priority_queue(client: &Client, choice: u8) -> CallResult {
+    let layouts = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
+    let queue = PriorityQueue::new(client, "/r")?.layout(variant(choice, layouts));
+    queue.len().await?;
+    drop(queue.try_take().await?);
+    Ok(())
+}
+
+async fn call_work_queue(client: &Client, choice: u8) -> CallResult {
+    let layouts = [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
+    let queue = WorkQueue::new(client, "/r")?.layout(variant(choice, layouts));
+    drop(queue.try_take().await?);
+    Ok(())
+}
+
+async fn call_id_queue(client: &Client) -> CallResult {
+    let queue = IdQueue::new(client, "/r")?;
+    queue.remove("my_id").await?;
+    drop(queue.try_take().await?);
+    Ok(())
+}
+
+async fn call_group(client: &Client, choice: u8) -> CallResult {
+    let layouts = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
+    Group::new(client, "/r")?.layout(variant(choice, layouts)).members()?.synced().await?;
+    Ok(())
+}
+
+async fn call_config_releases(client: &Client) -> CallResult {
+    let releases = ConfigReleases::new(client, "/r", RawSettings)?;
+    releases.list().await?;
+    releases.prune().await?;
+    Ok(())
+}
+
+async fn call_atomic_number(client: &Client, choice: u8) -> CallResult {
+    let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
+    let number = AtomicNumber::new(client, "/r")?.layout(variant(choice, layouts));
+    number.get().await?;
+    _ = number.add(i64::MAX).await?;
+    IdAllocator::new(number, NonZeroU32::MIN).take().await?;
+    Ok(())
+}
+
+async fn call_discovery(client: &Client) -> CallResult {
+    let discovery = discovery::Discovery::new(client, "/r")?;
+    discovery.services().await?;
+    discovery.directory("svc")?.synced().await?;
+    Ok(())
+}
+
+async fn call_tree_walk(client: &Client) -> CallResult {
+    let mut walk = TreeWalk::new(client, "/")?;
+    while let Some(node) = walk.next().await {
+        node?;
+    }
+    Ok(())
+}
+
+async fn call_kept_node(client: &Client, choice: u8) -> CallResult {
+    let policy = variant(choice, [OnForeign::Wait, OnForeign::Steal]);
+    KeptNode::new(client, "/r/a")?.on_foreign(policy).keep().established().await?;
+    Ok(())
+}
+
+async fn call_bulk_writes(client: &Client) -> CallResult {
+    let ops = [Op::delete("/r/a", None), Op::create("/r/new", b"")];
+    let mut writes = BulkWrites::new(client, ops);
+    while writes.next().await.is_some() {}
+    WriteBatcher::new(client).write(Op::delete("/r/new", None)).await?;
+    Ok(())
+}
+
+/// Selects a variant of a recipe, such as a node layout, by the byte that has selected the recipe.
+fn variant<T: Copy, const N: usize>(choice: u8, variants: [T; N]) -> T {
+    let index = match N {
+        // These divide `RECIPE_COUNT`, so `choice % N` would always give a recipe the same variant.
+        // Use the high bits instead.
+        2 => usize::from(choice >> 7),
+        4 => usize::from(choice >> 6),
+        _ => usize::from(choice) % N,
+    };
+    variants[index]
 }
 
 fn fixed_clock() -> SystemTime {

@@ -2,8 +2,8 @@
 //!
 //! A large reply may take long to arrive, but a server that sends one byte a second must still time
 //! out. So an incomplete frame has its own timeout, which restarts whenever another *part* of the
-//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more. `contact` holds this
-//! timer, and the one for a server that sends nothing at all.
+//! frame has arrived. A part is 16 KiB, or 1/256 of the frame if that is more. The connection's
+//! `Contact` holds this timer, and the one for a server that sends nothing at all.
 //!
 //! A reply above the size limit is *skipped*: its bytes are discarded as they arrive.
 
@@ -25,7 +25,7 @@ pub(super) const LENGTH_FIELD_BYTES: usize = 4;
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as the event queue has room.
     pub(super) fn handle_frames(&mut self, input: &mut BytesMut) {
-        self.update_timeouts_and_skip(input);
+        self.handle_new_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken_frame = false;
         // Stop if a frame has made the session drop this link.
@@ -62,10 +62,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Restarts the timeout for a silent server, and that of the current frame if another part has
-    /// arrived. Discards the bytes of a reply that is being skipped.
+    /// Runs before `input` is parsed. Restarts the silence timeout, discards the bytes of a skipped
+    /// reply, and restarts the frame timeout if the frame has made progress.
     #[inline(always)]
-    fn update_timeouts_and_skip(&mut self, input: &mut BytesMut) {
+    fn handle_new_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;
         let max_silence = self.liveness.max_silence_nanos();
         let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
@@ -84,6 +84,7 @@ impl<T, W: Clone> Session<T, W> {
         let parts_received = if ready.skipping.is_none() {
             count_parts(input)
         } else {
+            // Discarded parts count too.
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
@@ -99,26 +100,22 @@ impl<T, W: Clone> Session<T, W> {
     #[inline(always)]
     fn split_next_frame(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         let limit = self.config.limits.receive_frame_bytes;
-        match &mut self.phase {
-            // The pool recycles the memory of large replies. Earlier phases have only small frames.
-            Phase::Ready(ready) => {
-                let limit = ready.frame_limit(input, limit);
-                match ready.buffer_pool.split_frame(input, limit) {
-                    Ok(None) => ready.buffer_pool.reserve_frame(input, limit).map(|()| None),
-                    taken => taken,
-                }
-            }
-            phase => {
-                let limit = match phase {
-                    Phase::Handshake { .. } => handshake::LIMIT_BYTES,
-                    Phase::Sasl { .. } => limit.min(auth::LIMIT_BYTES),
-                    _ => limit,
-                };
-                match split_frame(input, limit) {
-                    Ok(None) => reserve_frame(input, limit).map(|()| None),
-                    taken => taken,
-                }
-            }
+        let limit = match &self.phase {
+            Phase::Ready(ready) => ready.frame_limit(input, limit),
+            Phase::Handshake { .. } => handshake::LIMIT_BYTES,
+            Phase::Sasl { .. } => limit.min(auth::LIMIT_BYTES),
+            _ => limit,
+        };
+        // The pool recycles the memory of large replies. Earlier phases have only small frames.
+        if let Phase::Ready(ready) = &mut self.phase {
+            return match ready.buffer_pool.split_frame(input, limit) {
+                Ok(None) => ready.buffer_pool.reserve_frame(input, limit).map(|()| None),
+                taken => taken,
+            };
+        }
+        match split_frame(input, limit) {
+            Ok(None) => reserve_frame(input, limit).map(|()| None),
+            taken => taken,
         }
     }
 
@@ -126,21 +123,20 @@ impl<T, W: Clone> Session<T, W> {
     #[inline(always)]
     fn note_unparsed_input(&mut self, input: &BytesMut, has_taken_frame: bool) {
         let is_backpressured = !self.has_event_room();
-        if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // While a reply is skipped, `input` is empty although the frame has not ended.
-            if ready.skipping.is_none() {
-                if has_taken_frame {
-                    // Any remaining bytes begin the next frame, whose timeout starts now.
-                    contact.restart_frame_timeout(self.now);
-                    ready.parts_at_last_restart = count_parts(input);
-                }
-                if input.is_empty() {
-                    contact.handle_frame_end();
-                }
+        let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) else { return };
+        // While a reply is skipped, `input` is empty although the frame has not ended.
+        if ready.skipping.is_none() {
+            if has_taken_frame {
+                // Any remaining bytes begin the next frame, whose timeout starts now.
+                contact.restart_frame_timeout(self.now);
+                ready.parts_at_last_restart = count_parts(input);
             }
-            ready.unparsed_len = input.len();
-            ready.was_backpressured = is_backpressured;
+            if input.is_empty() {
+                contact.handle_frame_end();
+            }
         }
+        ready.unparsed_len = input.len();
+        ready.was_backpressured = is_backpressured;
     }
 
     fn handle_frame(&mut self, mut frame: Bytes) {

@@ -38,10 +38,6 @@ impl List {
 pub(in crate::session) type ListSet = Set<List>;
 pub(super) type KindSet = Set<WatchKind>;
 
-/// A set of enum variants, in one byte.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) struct Set<T>(u8, PhantomData<T>);
-
 // Built from bits, because `Set::of` is not `const`.
 pub(super) const PERSISTENT_LISTS: ListSet = Set(1 << List::Persistent as u8 | 1 << List::Recursive as u8, PhantomData);
 
@@ -58,16 +54,16 @@ pub(super) fn persistent_kinds(lists: ListSet) -> KindSet {
 
 /// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of `kind`:
 /// supply its events, so that it needs no entry of its own on the server.
+///
+/// Before 3.9, a path cannot have both a persistent and a recursive watch (ZOOKEEPER-4466).
 pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let persistent = kinds.contains(WatchKind::Persistent);
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
-        // A recursive watch cannot be the carrier, because it gets no events for unreadable
-        // children. Before 3.9, it may also have replaced the persistent watch (ZOOKEEPER-4466).
+        // A recursive watch misses unreadable children, and may have replaced the persistent one.
         WatchKind::Child => persistent && !recursive,
-        // Here there is no choice: a server before 3.9 cannot keep both watches. `child_tracking`
-        // adds the events for unreadable children.
+        // The server may be unable to keep both. `child_tracking` covers unreadable children.
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }
@@ -95,6 +91,10 @@ pub(super) fn receives(watch: WatchKind, event: WatchedEventKind) -> bool {
         WatchedEventKind::Resync | WatchedEventKind::Unsupported => false,
     }
 }
+
+/// A set of enum variants, in one byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) struct Set<T>(u8, PhantomData<T>);
 
 pub(in crate::session) trait Member: Copy {
     fn bit(self) -> u8;

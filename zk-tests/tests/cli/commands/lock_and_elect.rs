@@ -4,7 +4,8 @@
 //! that line to know that the lock is held, and closes standard input to end the script.
 //!
 //! `zk.ok` runs the `zk` binary, asserts success, and returns the output. `fails` asserts an exit
-//! code and parts of standard error.
+//! code and parts of standard error. `--grace` is the time that a command gets to end after `zk`
+//! has told it to, before it is killed.
 
 use crate::prelude::*;
 
@@ -107,10 +108,10 @@ fn a_command_is_ended_when_its_node_is_deleted() {
     on_each_server("lock-lost", |zk| {
         // Without a trap for SIGTERM, "signalled" proves that `--signal int` took effect.
         let exits_on_sigint = &*EXITS_ON_SIGNAL.replace("TERM ", "");
-        for (line, script, node_wording) in [
-            ("lock /a", EXITS_ON_SIGNAL, "its node"),
-            ("lock /b --signal int", exits_on_sigint, "its node"),
-            ("elect /c", EXITS_ON_SIGNAL, "the node"),
+        for (line, script, cause) in [
+            ("lock /a", EXITS_ON_SIGNAL, "another client has deleted its node"),
+            ("lock /b --signal int", exits_on_sigint, "another client has deleted its node"),
+            ("elect /c", EXITS_ON_SIGNAL, "another client has deleted the node"),
         ] {
             let mut running = start_script(zk, line, script);
             let node = running.stdout_line();
@@ -120,7 +121,7 @@ fn a_command_is_ended_when_its_node_is_deleted() {
             let Ended { code, stdout, stderr } = wait_with_output(running);
             assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
             assert_eq!(stdout, "signalled\n", "{stderr}");
-            let expected = format!("another client has deleted {node_wording}; telling the command to end");
+            let expected = format!("{cause}; telling the command to end");
             assert!(stderr.contains(&expected), "{stderr}");
         }
     });
@@ -214,7 +215,6 @@ fn on_loss_warn_lets_the_command_continue() {
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    // Any `--grace` would do, because `--on-loss warn` never stops the command.
     let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
@@ -254,28 +254,37 @@ fn a_lost_connection_is_reported_and_the_command_runs_on() {
 #[test]
 fn signals_are_forwarded_to_the_command_and_its_children() {
     for line in ["lock /one", "elect /one"] {
-        for (name, number) in [("TERM", SIGTERM), ("INT", SIGINT)] {
+        for signal in ["TERM", "INT"] {
             let (server, zk) = in_memory();
-            let mut running = start_script(&zk, line, EXITS_ON_SIGNAL);
-            running.stdout_line();
-            running.signal(name);
-            let Ended { code, stdout, stderr } = wait_with_output(running);
-            assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
-            assert_eq!(stdout, "signalled\n", "{line}: {stderr}");
 
-            // The signal must reach the background `sleep` too, or standard output stays open. This
-            // part sends SIGTERM in both iterations, because background jobs of `sh` ignore SIGINT.
-            let mut running = start_script(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
-            running.stdout_line();
-            running.signal("TERM");
-            assert_eq!(
-                wait_with_output(running).code,
-                Some(128 + SIGTERM),
-                "{line}, in the iteration for signal {number}"
-            );
+            assert_signal_reaches_the_command(&zk, line, signal);
+            assert_sigterm_reaches_a_background_job(&zk, line);
+
             assert!(server.sessions().is_empty());
         }
     }
+}
+
+fn assert_signal_reaches_the_command(zk: &Zk, line: &str, signal: &str) {
+    let mut running = start_script(zk, line, EXITS_ON_SIGNAL);
+    running.stdout_line();
+
+    running.signal(signal);
+
+    let Ended { code, stdout, stderr } = wait_with_output(running);
+    assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
+    assert_eq!(stdout, "signalled\n", "{line}: {stderr}");
+}
+
+/// There is no such check for SIGINT, because background jobs of `sh` ignore it.
+fn assert_sigterm_reaches_a_background_job(zk: &Zk, line: &str) {
+    let mut running = start_script(zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
+    running.stdout_line();
+
+    running.signal("TERM");
+
+    // If the background `sleep` survived, it would keep standard output open, and this would hang.
+    assert_eq!(wait_with_output(running).code, Some(128 + SIGTERM), "{line}");
 }
 
 #[test]
@@ -382,8 +391,9 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         assert_eq!(shown[0]["role"], "holds");
         assert_eq!(shown[1]["role"], "waits");
         let id = shown[0]["id"].as_str().unwrap();
-        // The default id is `<host>:<process id>`. The length is only a rough sanity check.
-        assert!(id.ends_with(&format!(":{}", holder.child.id())) && id.len() > 4, "{id}");
+        // The default id is `<host>:<process id>`.
+        assert!(id.ends_with(&format!(":{}", holder.child.id())), "{id}");
+        assert!(id.len() > 4, "too short for a host and a process id: {id}");
         assert_eq!(shown[1]["id"], "me");
         // "20" is the beginning of the year.
         assert!(zk.ok("lock --show /locks/a").starts_with("holds since 20"));

@@ -3,6 +3,8 @@
 //! If the reply to a plain delete is lost and the entry is gone, any consumer may have deleted it.
 //! So this module sends a transaction that also creates a *receipt*, an ephemeral node with a
 //! unique name. A consumer that finds its receipt knows that the item is its own.
+//! A missing receipt may not be final: a stalled server can still deliver the transaction. A
+//! [`LateWriteTracker`] knows whether such a *late copy* is possible.
 //!
 //! The [`Receipt`] value is a guard, which cleans up in the background when it is dropped. This
 //! module sets its `on_drop` by what is known about the transaction:
@@ -52,10 +54,9 @@ impl Store {
         if self.receipts_path.is_none() || self.acl.is_some() {
             return Ok(self.acl.clone());
         }
-        let old_path = self.child_path(name);
-        // An entry is put back under its old name, if that is still free.
-        let new_path = &old_path;
-        acl_to_copy(&self.client, session, &old_path, new_path).await
+        let path = self.child_path(name);
+        // An entry is put back at the same path, if that is still free.
+        acl_to_copy(&self.client, session, &path, &path).await
     }
 
     pub(super) async fn delete_with_receipt(
@@ -65,17 +66,7 @@ impl Store {
         acl: Option<Arc<[Acl]>>,
         receipts_path: &str,
     ) -> Result<DeleteOutcome, Error> {
-        let guid = Guid::new(&self.client, session).dashed();
-        let entry = DeletedEntry {
-            path: item.path().to_string(),
-            // Used if `path` is taken at the put-back. Keeps the label (priority, due time or id).
-            fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
-            parent_mode: self.name_format.parent_mode(),
-            parent_acl: self.acl.clone(),
-            data: item.raw().clone(),
-            acl,
-        };
-        let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
+        let receipt = self.receipt_for_delete(session, item, acl, receipts_path);
         // `send` runs first, and hands the receipt on to `resolve`, which has to change it.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
@@ -86,8 +77,27 @@ impl Store {
         with_late_write_tracker(&self.client, send, resolve).await
     }
 
+    fn receipt_for_delete(
+        &self,
+        session: SessionId,
+        item: &Item,
+        acl: Option<Arc<[Acl]>>,
+        receipts_path: &str,
+    ) -> Receipt {
+        let guid = Guid::new(&self.client, session).dashed();
+        let entry = DeletedEntry {
+            path: item.path().to_string(),
+            // Used if `path` is taken at the put-back. Keeps the label (priority, due time or id).
+            fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
+            parent_mode: self.name_format.parent_mode(),
+            parent_acl: self.acl.clone(),
+            data: item.raw().clone(),
+            acl,
+        };
+        Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry))
+    }
+
     /// Decides what the transaction has done, and tells the receipt what is left to clean up.
-    /// `tracker` knows whether a stalled server may still deliver it.
     async fn handle_transaction_result(
         &self,
         tracker: LateWriteTracker,
@@ -141,8 +151,7 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let prepare_resend = |error| self.prepare_resend(error, receipts_path);
-        // Look for the receipt. If it is missing and a stalled server may still deliver the
-        // transaction, resend the transaction, so that the late copy fails.
+        // If the receipt is missing and a late copy is possible, resend, so that the copy fails.
         let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a

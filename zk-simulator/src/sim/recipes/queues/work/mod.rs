@@ -12,8 +12,15 @@
 //!    queues. The run then comes to *rest*, and `check_at_rest` runs once.
 //! 3. At shutdown, waiting calls are cancelled, and clients close.
 //!
+//! In some runs, consumers take in *bursts*: they let items pile up, and then all take at once.
+//! This tests an optimization: a consumer that has lost a race tries several entries at a time, and
+//! a *marker* node ensures that it gets only one.
+//!
 //! Each simulated process has one client. A `Worker` is one task of a process. Its `shared` field
 //! is the state that all processes have in common.
+//!
+//! Most calls are checked against a *scope*, here `&[paths.queue]`. An error then fails the run,
+//! unless the client has ended, or an injected quota or ACL on that subtree explains it.
 //! [`script`](crate::sim::recipes::script) explains the other terms of a workload.
 
 mod deliveries;
@@ -93,12 +100,9 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // With `take_in_bursts`, consumers let items pile up, and then all take at once. This tests
-        // an optimization: a consumer that has lost a race tries several entries at a time, and a
-        // *marker* node ensures that it gets only one. Runs with `max_claims` have that
-        // optimization turned off, so they need no bursts.
-        let processes =
-            ProcessRecords { take_in_bursts: max_claims.is_none() && rng.once_in(3), ..ProcessRecords::default() };
+        // `max_claims` turns off the optimization that bursts test.
+        let take_in_bursts = max_claims.is_none() && rng.once_in(3);
+        let processes = ProcessRecords { take_in_bursts, ..ProcessRecords::default() };
         let ledger = RefCell::default();
         let unsettled = Registry::default();
         WorkScript { processes, ledger, unsettled, paths, layout, keep_list_threshold, max_claims }.into_application()
@@ -111,17 +115,17 @@ struct QueuePaths {
     entries: String,
     claims: String,
     dead_letters: String,
+    is_curator_layout: bool,
 }
 
 impl QueuePaths {
     fn new(queue: &'static str, layout: WorkLayout) -> Self {
-        // The native and kazoo layouts keep entries and claims below two children of the queue. In
-        // Curator's layouts, the entries are the queue's own children, and the claims are below a
-        // sibling. The `IdQueue` does not use `layout`, and always has Curator's paths.
-        let is_nested = queue == PLAIN && matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
-        let suffixes = if is_nested { ["/entries", "/taken", "-dead/entries"] } else { ["", "-claims", "-dead"] };
+        // An `IdQueue` always has Curator's layout.
+        let is_curator_layout = queue == WITH_IDS || !matches!(layout, WorkLayout::Native | WorkLayout::Kazoo);
+        let suffixes =
+            if is_curator_layout { ["", "-claims", "-dead"] } else { ["/entries", "/taken", "-dead/entries"] };
         let [entries, claims, dead_letters] = suffixes.map(|suffix| format!("{queue}{suffix}"));
-        Self { queue, entries, claims, dead_letters }
+        Self { queue, entries, claims, dead_letters, is_curator_layout }
     }
 
     fn claim(&self, entry: &str) -> String {
@@ -132,6 +136,7 @@ impl QueuePaths {
 struct WorkScript {
     /// The sessions of each process, the waiting takes, and whether takes come in bursts.
     processes: ProcessRecords,
+    /// The record of the items, which the checks compare with the committed changes.
     ledger: RefCell<Ledger>,
     /// The deliveries that consumers are working on.
     unsettled: Registry<Delivery>,
@@ -247,8 +252,7 @@ impl Worker<WorkScript> {
             let item = ItemRecord { queue: paths.queue, key, may_duplicate, ..ItemRecord::default() };
             self.shared.ledger.borrow_mut().add(self.process_number(), item)
         };
-        // `run_put` cancels the call after this many polls. An error fails the run, unless the
-        // client has ended, or an injected quota or ACL on `paths.queue` explains it.
+        // `run_put` cancels the call after this many polls.
         let max_polls = self.draw_poll_limit(CancelOdds { once_in: 10, max_polls: 10 });
         match queue {
             AnyQueue::Ids(queue) => {
@@ -260,9 +264,8 @@ impl Worker<WorkScript> {
             AnyQueue::Plain(queue) if self.once_in(4) => {
                 // In Curator's layouts, `put_all` writes both items into one entry. The ledger
                 // tracks one item per entry, so the second item is then an untracked filler.
-                let is_curator_layout = !paths.entries.ends_with("/entries");
                 let first = add_item(None);
-                let second = if is_curator_layout { FILLER_ITEM.to_owned() } else { add_item(None) };
+                let second = if paths.is_curator_layout { FILLER_ITEM.to_owned() } else { add_item(None) };
                 let outcome = self
                     .run_put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), max_polls)
                     .await;
@@ -291,17 +294,17 @@ impl Worker<WorkScript> {
             if was_delivered && self.has_client_ended() {
                 break;
             }
-            if !self.have_faults_ended() {
-                if self.once_in(20) {
-                    self.remove_by_id(&queue).await;
-                }
-                if self.once_in(10) {
-                    self.take_dead_letter(&queue).await;
-                }
-                if let Err(ClientEnded) = self.shared.processes.sleep_between_takes(&self, Pause { max_ms: 500 }).await
-                {
-                    break;
-                }
+            if self.have_faults_ended() {
+                continue;
+            }
+            if self.once_in(20) {
+                self.remove_by_id(&queue).await;
+            }
+            if self.once_in(10) {
+                self.take_dead_letter(&queue).await;
+            }
+            if let Err(ClientEnded) = self.shared.processes.sleep_between_takes(&self, Pause { max_ms: 500 }).await {
+                break;
             }
         }
         self.wait_for_shutdown().await;
@@ -319,7 +322,6 @@ impl Worker<WorkScript> {
                 Attempt::Cancel(_) | Attempt::Wait => inner.take().await.map(Some),
             })
         };
-        // `check_error` accepts an error that an injected quota or ACL has caused in this scope.
         let scope = self.call_scope(&[paths.queue]);
         let on_poll = || {};
         // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
@@ -390,9 +392,6 @@ impl Worker<WorkScript> {
             }
             1 | 2 => _ = self.call_and_count(&[paths.queue], "nacked", delivery.nack()).await,
             3 => {
-                // `checked_call` returns `None` after an error. It also fails the run, unless the
-                // client has ended, or an injected quota or ACL on the given subtree explains the
-                // error.
                 let settled = self.checked_call(&[paths.queue], delivery.requeue_at_tail()).await;
                 self.count_if(settled == Some(Settled::Done), "requeued");
             }
