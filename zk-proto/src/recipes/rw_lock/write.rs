@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use crate::{
+    SessionId,
     client::Error,
     code::{CreateMode, ErrorCode},
     recipes::{
@@ -53,34 +54,18 @@ impl WriteGuard {
     async fn downgrade_without_timeout(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number().expect("a writer's node has a sequence number");
-        // `into_own` stops watching the writer's node, and returns a handle that deletes the node
-        // when dropped. `read_node` is such a handle too, so a failed or cancelled call leaves no
-        // node behind.
+        // `write_node` and `read_node` delete their nodes when dropped, so a failed or cancelled
+        // call leaves no node behind.
         let write_node = guard.into_own();
-        // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
-        // number. The create is not sequential, so the node keeps the writer's place in the queue.
+
+        // The reader's name has a unique prefix, and a number that keeps it ahead of the waiters.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
-        // If the counter is stuck at `i32::MAX`, the waiters have that number too, so the reader
-        // takes one less to stay ahead.
         let reader_number = number.after_downgrade();
-        // This sends no request yet. The handle inherits the writer's fencing token.
-        let read_node = write_node.replacement_at(child(&readers.path, &format!("{prefix}{reader_number}")));
-        loop {
-            let mut create = Create2::new(read_node.path(), &*readers.data);
-            create.mode = CreateMode::Ephemeral;
-            create.acl = readers.acl.as_deref();
-            let multi = readers.client.multi().create_with(create).delete(write_node.path(), None);
-            let Err(error) = multi.in_session(write_node.session()).await else { break };
-            // The name is unique to this call. If the node exists, an earlier attempt has created
-            // it.
-            if error.code() == Some(ErrorCode::NodeExists) {
-                break;
-            }
-            // Retry after a disconnect or throttling, and return any other error. If the reply was
-            // lost, the next attempt reveals whether this attempt was applied.
-            wait_if_retryable_in_session(&readers.client, error).await?;
-        }
-        // The transaction has deleted the writer's node, so the handle must not.
+        let read_path = child(&readers.path, &format!("{prefix}{reader_number}"));
+        let read_node = write_node.replacement_at(read_path);
+
+        replace_node(&readers, write_node.session(), write_node.path(), read_node.path()).await?;
+        // The transaction has deleted the writer's node, so `write_node` must not.
         write_node.forget();
         Ok(LockGuard::new(read_node, readers.naming))
     }
@@ -100,5 +85,28 @@ impl Deref for WriteGuard {
 
     fn deref(&self) -> &LockGuard {
         &self.guard
+    }
+}
+
+/// Creates the reader's node and deletes the writer's, in one transaction. Retries after a
+/// disconnect or throttling.
+async fn replace_node(
+    readers: &ContenderQueue,
+    session: SessionId,
+    write_path: &str,
+    read_path: &str,
+) -> Result<(), Error> {
+    loop {
+        let mut create = Create2::new(read_path, &*readers.data);
+        // Not sequential: the name already has its number.
+        create.mode = CreateMode::Ephemeral;
+        create.acl = readers.acl.as_deref();
+        let multi = readers.client.multi().create_with(create).delete(write_path, None);
+        let Err(error) = multi.in_session(session).await else { return Ok(()) };
+        if error.code() == Some(ErrorCode::NodeExists) {
+            // The name is unique, so an earlier attempt was applied, and its reply was lost.
+            return Ok(());
+        }
+        wait_if_retryable_in_session(&readers.client, error).await?;
     }
 }

@@ -4,6 +4,10 @@
 //! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
 //! as held locks, count as lost a safety *margin* before that.
 //!
+//! A server may answer while it is cut off from the leader, so [`ConfirmedBy`] says which replies
+//! count. Normally all do. After a throttled periodic `sync`, the rule is `SyncOrWrite`. On a
+//! read-only server it is `Nothing`, unless the session exists only there.
+//!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
 //!
@@ -57,8 +61,7 @@ pub enum Lapse {
 enum State {
     /// The session has not connected yet, or has ended.
     Unconnected,
-    /// The [`Contact`] records the connection's traffic, and decides which replies confirm the
-    /// session. Not all do, because a server may answer while it is cut off from the leader.
+    /// The [`Contact`] has the connection's traffic times and its [`ConfirmedBy`] rule.
     Connected(Contact),
     Suspended {
         since: Instant,
@@ -123,7 +126,6 @@ impl Liveness {
 
     /// Notes that a server has accepted the connect request that was sent at `sent`.
     pub(super) fn handle_handshake(&mut self, sent: Instant, confirmed_by: ConfirmedBy) {
-        // `Nothing` means that the server is read-only, and cannot confirm the session.
         if confirmed_by != ConfirmedBy::Nothing {
             self.confirmed = self.confirmed.max(Some(sent));
         }
@@ -141,8 +143,7 @@ impl Liveness {
     /// Returns whether a successful reply can skip `handle_reply`, because the session is already
     /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
     ///
-    /// After a throttled `sync` (`SyncOrWrite`), this is false, because `handle_reply` must see
-    /// every reply to notice when the throttling ends.
+    /// Under `SyncOrWrite`, no reply can skip it, because any may show that throttling has ended.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent)
@@ -216,7 +217,6 @@ impl Liveness {
             State::Suspended { cause, .. } => *cause,
             State::Unconnected => Lapse::Disconnected,
             State::Connected(contact) => match contact.confirmed_by {
-                // A throttled `sync` causes the first state, and a read-only server the second.
                 ConfirmedBy::SyncOrWrite => Lapse::Throttled,
                 ConfirmedBy::Nothing => Lapse::ReadOnly,
                 // Replies do count on this connection, so they must have come too late.
@@ -236,10 +236,8 @@ impl Liveness {
     pub(super) fn time_left(&self, now: Instant) -> Option<TimeLeft> {
         let outage_start = self.suspended_at().unwrap_or(now);
         let time_left = TimeLeft::new(Duration::from_nanos(self.timeout_nanos), self.confirmed, outage_start, now)?;
-        let guard_time_left = match self.valid_until() {
-            Some(end) if self.has_guards && now < end => Some(end.saturating_since(now)),
-            Some(_) | None => None,
-        };
+        let guards_end = self.valid_until().filter(|&end| self.has_guards && now < end);
+        let guard_time_left = guards_end.map(|end| end.saturating_since(now));
         Some(time_left.with_guards(guard_time_left))
     }
 }

@@ -75,8 +75,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
-    /// The progress of the incomplete frame when its timeout last restarted, in parts of at least
-    /// 16 KiB. Each further part restarts the timeout, so a large reply may arrive slowly.
+    /// A large frame may arrive slowly: each *part* (at least 16 KiB) restarts its timeout. This is
+    /// how many parts had arrived at the last restart.
     pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(crate) skipping: Option<Box<Skipping>>,
@@ -86,8 +86,8 @@ pub(in crate::session) struct Ready<T> {
     // The server's capabilities.
     /// The operations that the server seems not to support, as learnt on this or earlier links.
     pub(crate) unsupported: OpSet,
-    /// The operations that this link has proven unsupported. If the server refuses an operation as
-    /// unknown, it also lacks all others from the same or a later ZooKeeper release.
+    /// The subset of `unsupported` that is certain: the operations that the server has refused as
+    /// unknown on this link, and all others from the same or a later ZooKeeper release.
     pub(crate) refused_ops: OpSet,
 
     // Moving to another server.
@@ -156,13 +156,14 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
+        let entry = self.in_flight.get(index)?;
         // A prioritized request has jumped the send queue. To keep `in_flight` sorted, it carries
         // the id of the entry before it, and must not be mistaken for that request.
-        self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.is_prioritized).then_some(index)
+        (entry.id == request && !entry.is_prioritized).then_some(index)
     }
 
-    /// Returns whether a bundle was in flight at a disconnect. If so, its size may have been the
-    /// cause, so this marks all reads in flight to be resent individually.
+    /// After a disconnect with a bundle in flight, marks all reads in flight to be resent
+    /// individually: the bundle's size may have been the cause. Returns whether there was a bundle.
     pub(crate) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {
