@@ -1,5 +1,5 @@
-//! Drives a ZooKeeper client from a mio loop. A [`Pump`] moves bytes between the client's driver
-//! and its sockets. This file does not depend on the service, so you can copy it.
+//! The part to copy into your own mio loop. A [`Dialer`] opens the client's sockets, which share
+//! the token `ZOOKEEPER`. A [`Pump`] moves bytes between them and the client's [`Driver`].
 
 use std::{task::Waker, time::Instant as SystemInstant};
 
@@ -26,7 +26,7 @@ impl ZooKeeper {
         Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), start }
     }
 
-    /// Dials, reads, writes and handles timeouts. The loop may wait only if the result says so.
+    /// Dials, reads, writes and handles timeouts. The loop may wait only after [`Next::Wait`].
     pub(crate) fn turn(&mut self, registry: &Registry) -> Next {
         let now = Instant::ORIGIN + self.start.elapsed();
         self.dialer.turn_with(&mut self.pump, &mut self.driver, now, |_, _, stream| {

@@ -3,6 +3,11 @@
 //!
 //! Such a reply may take longer than the frame timeout to arrive. So [`oversize`] divides it into
 //! equal *parts*, and the arrival of each part restarts the timeout.
+//!
+//! The reply may answer a *bundle*: reads that the session has combined into one `multiRead`,
+//! because their callers have promised a maximum result size. Each result alone may fit the limit,
+//! so the reads are resent one by one. If a later request is in flight, they fail instead, because
+//! they could otherwise see its effect.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -42,8 +47,10 @@ impl<T, W: Clone> Session<T, W> {
         if is_internal || !is_plausible_reply {
             return Err(too_long());
         }
-        // Wait for the rest of the header.
-        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else { return Ok(Skipped::Nothing) };
+        let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else {
+            // Wait for the rest of the header.
+            return Ok(Skipped::Nothing);
+        };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
             return Err(too_long());
@@ -51,23 +58,20 @@ impl<T, W: Clone> Session<T, W> {
 
         let request_count = usize::from(oldest.requests_in_frame);
         let &Entry { op, promised_size, .. } = oldest;
-        // A *bundle* is several reads that the session has combined into one `multiRead`. Each
-        // result alone may fit the limit, so resend the reads one by one. That is not possible if a
-        // later request is in flight, because the reads could then see its effect.
-        let can_resend_singly = request_count > 1 && ready.in_flight.len() == request_count;
-        // An error in the header takes precedence over `ReplyTooLarge`.
-        if header.err == ErrorCode::Ok && !can_resend_singly {
+        let is_last_in_flight = ready.in_flight.len() == request_count;
+        let is_resendable_bundle = oldest.starts_bundle() && is_last_in_flight;
+        // Server errors and resendable bundles are left to `handle_reply_without_body` below.
+        if header.err == ErrorCode::Ok && !is_resendable_bundle {
             self.fail_oldest_as_too_large(request_count, len);
         }
-        // Callers allow bundling by promising a maximum result size. If a result exceeds that size,
-        // stop bundling reads with the same promise.
+        // If a result exceeds the promised size, stop bundling reads with the same promise.
         self.check_promised_size(op, promised_size, min_size_of_largest_result(len, request_count));
         self.handle_reply_without_body(&header, len)?;
         Ok(self.begin_skipping(input, len))
     }
 
     /// Passes an empty body to the usual reply handler. That removes the requests from `in_flight`,
-    /// reports any error in `header`, and resends the reads of a bundle, whose results are missing.
+    /// and handles any error in `header`. It resends a bundle without results, if it still can.
     fn handle_reply_without_body(&mut self, header: &ReplyHeader, len: usize) -> Result<(), Violation> {
         self.handle_server_message(header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {

@@ -29,16 +29,17 @@ pub(super) use wait_limit::WaitLimit;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The result of trying the entries of one list, without waiting for new ones.
-enum Search<Wait> {
+enum Search<W> {
     Taken(Taken),
     /// Other consumers were faster, or the session of the list has ended.
     ListAgain,
-    /// The queue is empty, or no entry is due yet. `Wait` says what to wait for.
-    NoneDue(Wait),
+    /// The queue is empty, or no entry is due yet. `W` says what to wait for.
+    NoneDue(W),
     TimedOut,
 }
 
-impl<Wait> Search<Wait> {
+impl<W> Search<W> {
+    /// Returns the next step of `try_take`, for which a timeout is an error.
     fn without_waiting(self) -> Result<NextStep, Error> {
         match self {
             Self::Taken(taken) => Ok(NextStep::Return(taken)),
@@ -65,16 +66,14 @@ impl Store {
         Box::pin(async move {
             // The optional lock lets one consumer wait at a time, so that a new item does not wake
             // them all. Dropping the guard gives the next consumer its turn.
-            // `timeout` yields `None` when time is up, and fails only if the driver is gone.
             let _lock_guard = match &options.consumer_lock {
-                Some(lock) => {
-                    let Some(acquired) = wait_limit.timeout(lock.acquire()).await? else { return Ok(None) };
-                    match acquired {
-                        Ok(guard) => Some(guard),
-                        Err(error) if may_skip_lock(&error) => None,
-                        Err(error) => return Err(error),
-                    }
-                }
+                Some(lock) => match wait_limit.timeout(lock.acquire()).await? {
+                    Some(Ok(guard)) => Some(guard),
+                    Some(Err(error)) if may_skip_lock(&error) => None,
+                    Some(Err(error)) => return Err(error),
+                    // Timed out.
+                    None => return Ok(None),
+                },
                 None => None,
             };
             loop {
@@ -123,6 +122,7 @@ impl Store {
         })
     }
 
+    /// Waits until the queue has `changed`, an entry may be due, or the caller's time is up.
     async fn wait_until_changed_or_due(
         &self,
         changed: impl Future,
@@ -136,7 +136,8 @@ impl Store {
         match caller_limit.timeout(due_limit.timeout(changed)).await? {
             // List again, whether the queue has changed or `due_limit` has passed. The listing also
             // detects the end of the session.
-            Some(changed_or_due) => changed_or_due.map(|_| NextStep::Retry),
+            Some(Ok(_)) => Ok(NextStep::Retry),
+            Some(Err(driver_gone)) => Err(driver_gone),
             None => Ok(NextStep::ReturnNothing),
         }
     }
