@@ -1,11 +1,15 @@
-//! One watch of one caller.
+//! One watch of one caller, as the session stores it in [`slots`](super::slots).
+//!
+//! Before 3.9, a watched read of `/a` would replace a persistent or recursive watch on `/a`. So the
+//! session may omit the read's watch flag, and feed the new watch from the existing one's events.
+//! The new watch is then *carried*, and the existing one is its *carrier*.
 
 use super::slots::{NO_SLOT, PathKey};
 use crate::{Chroot, request::WatchKind, wire::Text};
 
 #[derive(Debug)]
 pub(super) struct Watch<W> {
-    // Only `Slots` uses the first three fields.
+    /// Tells this watch from earlier ones in its slot.
     pub(super) generation: u32,
     /// The next watch of the same [group](Self::group).
     pub(super) next: u32,
@@ -16,11 +20,9 @@ pub(super) struct Watch<W> {
     /// The length of the chroot, which the caller does not see.
     pub(super) root_len: u32,
     pub(super) kind: WatchKind,
-    /// Whether this watch gets its events through a persistent or recursive watch of the same path,
-    /// its *carrier*. Before 3.9, a server-side watch of its own would replace the carrier. So
-    /// a carried read is sent without its watch flag.
     pub(super) carried: bool,
     pub(super) stage: Stage,
+    /// The caller's tag, which comes with each event.
     pub(super) handle: W,
 }
 
@@ -58,8 +60,7 @@ impl<W> Watch<W> {
         }
     }
 
-    /// Returns the key by which `Slots` groups a path's watches. To learn which kinds a path has,
-    /// the registry then needs to visit only one watch per group.
+    /// Returns the key that groups a path's watches. A search checks one watch per group.
     pub(super) fn group(&self) -> (WatchKind, Stage, bool) {
         (self.kind, self.stage, self.carried)
     }
@@ -74,10 +75,10 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns `kind`, except for a carried persistent watch that awaits its reply. Its `addWatch`
-    /// asks for a recursive watch, so as not to replace the recursive carrier.
+    /// Returns the kind that the request asks the server for.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
+            // A plain persistent watch would replace its recursive carrier.
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,
             kind => kind,
         }

@@ -1,4 +1,4 @@
-//! Stores the nodes of a cache in a map that is sorted by path.
+//! Stores the nodes of a cache in a map sorted by path, and tracks whose child lists are current.
 //!
 //! A node sorts before its descendants, but not always directly before them: `/a-b` lies between
 //! `/a` and `/a/b`. The descendants alone, all paths that begin with `/a/`, form one range.
@@ -27,8 +27,8 @@ pub struct CachedNode {
 #[derive(Debug)]
 pub(super) struct StoredNode {
     pub(super) node: Arc<CachedNode>,
-    /// Whether callers can see the node. For example, a new node is hidden while another's removal
-    /// is delayed, so that callers see both changes at once.
+    /// Whether callers can see the node. If `/new` replaces `/old`, for example, it is hidden until
+    /// the cache can show both changes at once.
     pub(super) is_visible: bool,
     pub(super) list: ChildListState,
     /// The node's `aversion` at the last read that proved the client's read permission. An `exists`
@@ -62,9 +62,9 @@ impl StoredNode {
 /// uses a `getChildren` reply to read the new children and remove the missing ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ChildListState {
-    /// From the node's `Stat` in the `getChildren` reply, or else from `mark_needs_listing`.
+    /// Identifies the version of the child list that the cache has, or has yet to read.
     counters: ChildCounters,
-    /// Whether the cache has handled the child list for these `counters`.
+    /// Whether the cache has read that version.
     is_listed: bool,
     /// Whether a watch will report the next change of the children.
     pub(super) is_watched: bool,
@@ -98,13 +98,13 @@ impl ChildListState {
         self.counters.num_children
     }
 
-    /// The new list may arrive without a `Stat`, so this stores the counters of `stat` now.
+    /// Marks the list as outdated. Keeps `stat`'s counters, as the new list may come without any.
     pub(super) fn mark_needs_listing(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
         self.is_listed = false;
     }
 
-    /// As `mark_needs_listing`, but also forgets the list's watch and last check. Used when the
+    /// As `mark_needs_listing`, but also forgets the list's watch and last resync. Used when the
     /// node may have children that no event has reported.
     pub(super) fn reset(&mut self, stat: &Stat) {
         *self = Self::default();

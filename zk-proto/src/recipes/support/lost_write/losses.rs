@@ -3,9 +3,11 @@
 //! A write that is too large for the server, for example, breaks the connection each time. But a
 //! write can also be lost through no fault of its own, and that must not use up its attempts.
 //!
-//! Only the session can tell the two apart, and it does so only for a resend. If the write may have
-//! caused the disconnect, the resend fails with `Error::LostRepeatedly`, and otherwise with
-//! `Error::Lost`. Each resend passes the count so far to the session.
+//! The first loss always counts. Each resend carries the count, which makes the session judge any
+//! further loss, and fail the resend with:
+//!
+//! * `Error::LostRepeatedly` if the write may be the cause. This loss counts.
+//! * `Error::Lost` otherwise, for example if the write was still queued. This loss does not count.
 
 use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
@@ -26,7 +28,7 @@ pub(crate) struct DisconnectCount(AtomicU8);
 pub(crate) enum AttemptError {
     /// The error is not a lost connection.
     Other,
-    /// The connection was lost, and nothing points to this write as the cause.
+    /// The first loss, or a later one that is not blamed on this write.
     Lost,
     /// The connection was lost, and this write may be the cause.
     LostMaybeByThisWrite,
@@ -47,9 +49,8 @@ impl DisconnectCount {
     /// Classifies the error of an attempt, and updates the count.
     pub(crate) fn count_error(&self, error: &Error) -> AttemptError {
         match error {
-            // A first attempt gets `Lost` even if it was the cause, so the first loss always
-            // counts. A later `Lost` leaves the count unchanged.
             Error::Lost => {
+                // Counts only a first loss: raises 0 to 1.
                 self.0.fetch_max(1, Relaxed);
                 AttemptError::Lost
             }

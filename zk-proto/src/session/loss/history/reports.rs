@@ -1,4 +1,7 @@
 //! Turns the facts recorded during an outage into a [`SessionReport`]: a cause and a timeline.
+//!
+//! An *outage* lasts from a disconnect until the client reconnects or the session ends. Meanwhile,
+//! `Log::lost` describes the lost connection. A *fact* is an event such as a failed dial.
 
 use alloc::{
     boxed::Box,
@@ -24,25 +27,24 @@ use crate::{
 };
 
 impl History {
-    /// Completes the report when the client is connected again (`end` is `None`), or the session
-    /// has ended.
+    /// Reports the outage if needed, and forgets its facts. `end` is `None` after a reconnect.
     pub(crate) fn end_outage(&mut self, end: Option<End>, now: Instant) {
         let Some(log) = &mut self.log else { return };
         if let Some(mut lost) = log.lost.take() {
             lost.is_outage_over = true;
-            let is_loss = match end {
+            let needs_report = match end {
                 None => !is_quick_deliberate_move(&lost, now),
                 Some(End::Expired | End::Rejected) => true,
                 Some(End::Closed | End::AuthFailed) => false,
             };
-            if is_loss {
+            if needs_report {
                 log.store_report(log.report_on(&lost, end, now));
             }
         }
         log.facts = Vec::new();
     }
 
-    /// Returns the report on the current loss, which is preliminary, or else on the last one.
+    /// Returns a preliminary report on the current outage, or else the last stored report.
     pub(crate) fn last_loss(&self, now: Instant) -> Option<SessionReport> {
         let log = self.log.as_deref()?;
         match &log.lost {
@@ -51,12 +53,12 @@ impl History {
         }
     }
 
-    /// Returns why there was no connection since `since`. `None` if no dial has failed.
+    /// Returns why there was no connection since `since`. `None` without an outage or failed dial.
     #[cfg(feature = "client")]
     pub(crate) fn cause_of_no_connection(
         &self,
         since: Instant,
-        timeout: Duration,
+        session_timeout: Duration,
         server_count: usize,
         now: Instant,
     ) -> Option<Verdict> {
@@ -76,7 +78,7 @@ impl History {
             at: since,
             last_heard: since,
             last_confirmed: since,
-            timeout,
+            timeout: session_timeout,
             server_count,
             delivery: None,
             is_acked_but_unanswered: false,
@@ -87,20 +89,19 @@ impl History {
 
     /// Records that the driver is gone although the program has not closed the client.
     #[cfg(feature = "client")]
-    pub(crate) fn record_driver_stop(&mut self, panicked: bool, timeout: Duration, now: Instant) {
+    pub(crate) fn record_driver_stop(&mut self, panicked: bool, session_timeout: Duration, now: Instant) {
         let log = self.log();
         let cause = LossCause::DriverStopped { panicked };
         let mut timeline: Vec<_> = log.facts.iter().map(Fact::observation).collect();
         timeline.push(Observation { at: now, text: cause.to_string().into() });
         timeline.sort_by_key(|observation| observation.at);
         let lost_at = log.lost.take().map_or(now, |lost| lost.at);
-        let end = Some(End::Closed);
         log.store_report(SessionReport {
             cause,
             is_certain: true,
             error: None,
-            end,
-            timeout,
+            end: Some(End::Closed),
+            timeout: session_timeout,
             lost_at,
             until: now,
             timeline,
@@ -108,7 +109,7 @@ impl History {
     }
 }
 
-/// Changing servers on purpose is not a loss, if it takes under a third of the session timeout.
+/// Changing servers on purpose needs no report if it takes under a third of the session timeout.
 fn is_quick_deliberate_move(lost: &LostLink, now: Instant) -> bool {
     lost.reason == DisconnectReason::Left && now.saturating_since(lost.at) < lost.timeout / 3
 }
@@ -127,9 +128,8 @@ impl Log {
             None => None,
         };
         timeline.extend(outcome.map(|text| Observation { at: now, text: text.into() }));
-        let LostLink { at: lost_at, timeout, .. } = *lost;
         let error = supporting_error(&self.facts, lost, &cause);
-        SessionReport { cause, is_certain, error, end, timeout, lost_at, until: now, timeline }
+        SessionReport { cause, is_certain, error, end, timeout: lost.timeout, lost_at: lost.at, until: now, timeline }
     }
 
     fn store_report(&mut self, report: SessionReport) {
