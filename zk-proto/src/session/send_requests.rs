@@ -37,8 +37,9 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let limits = &self.config.limits;
         let Phase::Ready(ready) = &mut self.phase else { return };
-        let had_earlier_frames = transmit.has_remaining();
-        let mut has_added_request = false;
+        // Any frame except credentials renews the session. `transmit` may already contain one, such
+        // as a ping.
+        let mut renews_session = transmit.has_remaining();
         let mut unsupported = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
         // the link awaits its last replies before a move to another server (`leaving`).
@@ -57,16 +58,17 @@ impl<T, W: Clone> Session<T, W> {
                     ready.auths_in_flight.push_back(index);
                 }
                 _ => {
-                    has_added_request = true;
+                    renews_session = true;
                     add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
                 }
             };
-            // The gate holds writes back while a request that may be unsupported is in flight.
+            // An unsupported request causes a disconnect. So `gate` holds writes back while a
+            // request that may be unsupported is in flight.
             send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_unsupported);
         }
 
-        // Any frame except credentials renews the session, so the next heartbeat can wait.
-        if had_earlier_frames || has_added_request {
+        if renews_session {
+            // Postpones the next heartbeat.
             if let Some(contact) = self.liveness.contact_mut() {
                 contact.handle_requests_sent(now);
             }

@@ -35,10 +35,11 @@ impl<T, W: Clone> Session<T, W> {
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
-        // While the session has `time_left`, the client shortens its attempts, so a login can fail
-        // just because it is slow. Ignore those failures. A handshake without a login does not
-        // reset `time_left`, so it does run out.
-        if self.liveness.time_left(self.now).is_some() {
+        // After a disconnect, the client shortens its attempts until the session's latest estimated
+        // expiry. A login can then fail just because it is slow, so it does not count. Handshakes
+        // without a login do not postpone that estimate.
+        let are_attempts_shortened = self.liveness.time_left(self.now).is_some();
+        if are_attempts_shortened {
             return None;
         }
 

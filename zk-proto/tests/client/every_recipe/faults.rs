@@ -8,8 +8,12 @@
 //!
 //! "Our" client is `env.client`. The rival or "other" client, `env.other_client`, gets no faults.
 //!
-//! Separate runs apply each write *late*: a server stalls with the write, the client reconnects and
-//! carries on, and only then does the write take effect.
+//! Another fault is a *late write*: a server stalls with the write, the client reconnects and
+//! carries on, and only then does the write take effect. The scripts named `*_after_other_client`
+//! run with only this fault.
+//!
+//! Recipes keep their nodes at `/a`, with the exceptions in `allowed_roots`. `wait_for_retries`
+//! sleeps for longer than any back-off or stall, so that a recipe's background work is done.
 
 use super::{
     fault_injection::{with_each_fault, with_each_write_applied_late},
@@ -31,19 +35,25 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     }
 
     let written = match recipe {
+        // Has one holder at a time, like a lock.
         Recipe::Exclusive(recipe) => [
             run_with_faults(async |env| wait_and_lose(env, recipe).await),
             run_with_faults(async |env| acquire_and_release(env, recipe).await),
         ]
         .concat(),
+        // Follows another client's writes, like a cache.
         Recipe::Watching(recipe) => run_with_faults(async |env| follow_changes(env, recipe).await),
+        // Keeps a node alive, like a group member.
         Recipe::KeptNode(keep) => [
             run_with_faults(async |env| keep_and_remove(env, keep(&env.client)).await),
             run_with_faults(async |env| update_and_drop_during_creation(env, keep(&env.client)).await),
         ]
         .concat(),
+        // Waits for another client, like a barrier.
         Recipe::Waiting(recipe) => run_with_faults(async |env| wait_until_unblocked(env, recipe).await),
+        // Makes single calls.
         Recipe::OneShot(new_handle) => run_with_faults(async |env| call_once(env, *new_handle).await),
+        // Makes single writes, whose effects on the server the test can count.
         Recipe::CountedWrite(recipe) => run_with_faults(async |env| check_write_count(env, name, recipe).await),
     };
     assert_writes_match_allowed_roots(name, &written);
@@ -66,7 +76,6 @@ fn run_with_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
     run(async |env| {
         let mut watcher = env.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
         script(&env).await;
-        // Sleeps for longer than any back-off, so that the recipe's background work is done.
         env.wait_for_retries().await;
         let mut written = Vec::new();
         while let Some(event) = poll_once(watcher.changed()).await {
@@ -105,7 +114,8 @@ fn is_within(path: &str, top: &str) -> bool {
 /// conclude that the stalled write created that node, because that write can still arrive.
 async fn repeat_after_other_client(env: &TestEnv, recipe: &Recipe) {
     match recipe {
-        // `wait_and_lose` covers this case for exclusive recipes, and watching ones do not write.
+        // For exclusive recipes, `wait_and_lose` already lets the other client go first. Watching
+        // recipes do not write.
         Recipe::Exclusive(_) | Recipe::Watching(_) => {}
         Recipe::KeptNode(keep) => keep_after_other_client(env, *keep).await,
         Recipe::Waiting(recipe) => block_after_other_client(env, recipe).await,
@@ -166,6 +176,7 @@ async fn call_after_other_client(env: &TestEnv, new_handle: fn(&Client) -> Calls
     }
 }
 
+/// Writes once from each client, and checks the number of applied writes against their outcomes.
 async fn write_after_other_client(env: &TestEnv, recipe: &CountedWrite) {
     call_on_new_handle(recipe.new, &env.other_client).await.unwrap();
     let theirs = Applied::Yes;
@@ -276,6 +287,7 @@ async fn update_and_drop_during_creation(env: &TestEnv, keeper: Box<dyn Keeper>)
     env.sleep_ms(1).await;
     keeper.set_text("mine too");
     env.sleep_ms(1).await;
+    drop(keeper);
 }
 
 /// Checks that `wait` does not succeed before the other client calls `unblock`. If the waiter loses
@@ -291,6 +303,7 @@ async fn wait_until_unblocked(env: &TestEnv, recipe: &Waiting) {
     }
 }
 
+/// Checks that a call succeeds, or fails only because of the fault.
 async fn call_once(env: &TestEnv, new_handle: fn(&Client) -> Calls) {
     check_outcome(env, call_on_new_handle(new_handle, &env.client).await);
 }

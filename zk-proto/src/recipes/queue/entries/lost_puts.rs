@@ -24,12 +24,17 @@ use crate::{
 /// queue's path.
 #[derive(Clone)]
 struct ListRequest {
-    /// The client's session when the list was requested.
-    session: Option<SessionId>,
-    /// Records how many connections the client had lost when the list was requested.
-    disconnect_mark: LateWriteTracker,
+    requested_in: Period,
     /// When the last put drops this, the request is cancelled.
     children: Arc<Subscription<ListResult>>,
+}
+
+/// The time between two disconnects, within one session.
+#[derive(Clone, PartialEq)]
+struct Period {
+    session: Option<SessionId>,
+    /// Two trackers are equal if no connection was lost between their creation.
+    tracker: LateWriteTracker,
 }
 
 /// The child list. It is `None` until the reply arrives, and stays `None` if the request fails.
@@ -55,12 +60,10 @@ impl Store {
 
     /// Returns the request that another put has made since the last disconnect, or starts one.
     fn list_since_last_disconnect(&self) -> ListRequest {
-        let session = self.client.session();
-        // The tracker serves only as a disconnect counter here.
-        let disconnect_mark = LateWriteTracker::begin(&self.client);
+        let current = Period { session: self.client.session(), tracker: LateWriteTracker::begin(&self.client) };
         Registry::<ListRequest>::values_at(&self.client, &self.path)
-            .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
-            .unwrap_or_else(|| ListRequest { session, disconnect_mark, children: Arc::new(self.spawn_list()) })
+            .find(|list| list.requested_in == current)
+            .unwrap_or_else(|| ListRequest { requested_in: current, children: Arc::new(self.spawn_list()) })
     }
 
     /// Lists the entries after a `sync`, in a background task. If one of the puts made the request

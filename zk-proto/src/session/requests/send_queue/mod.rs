@@ -113,19 +113,21 @@ impl<T> SendQueue<T> {
     /// only the last watch mode set on a path. So if the session has just restored a persistent
     /// watch on `/a`, it must clear the watch flag of a queued `getData /a`.
     pub(in crate::session) fn rewrite_watch_flags(&mut self, mut new_byte: impl FnMut(&Entry<T>) -> Option<u8>) {
-        let mut end = 0;
+        let mut frame_end = 0;
         for entry in &mut self.entries {
-            end += entry.frame.buffered_len();
+            frame_end += entry.frame.buffered_len();
             let Some(byte) = new_byte(entry) else { continue };
-            if matches!(entry.frame, Frame::Buffered { .. } | Frame::Spliced(_)) {
-                self.buffer[end - 1] = byte;
+            let ends_in_buffer = matches!(entry.frame, Frame::Buffered { .. } | Frame::Spliced(_));
+            if ends_in_buffer {
+                self.buffer[frame_end - 1] = byte;
             } else if let Some(chunk) = entry.frame.last_owned_chunk_mut() {
+                // A kept frame is immutable, so change a copy.
                 *chunk = [&chunk[..chunk.len() - 1], &[byte]].concat().into();
             }
         }
     }
 
-    /// Subtracts a kept frame, because its reply has arrived.
+    /// Subtracts a kept frame from `retained_bytes`, because its reply has arrived.
     pub(in crate::session) fn release_kept_frame(&mut self, entry: &Entry<T>) {
         if entry.keeps_frame() {
             self.retained_bytes -= entry.bytes();
