@@ -5,14 +5,15 @@
 //! until the session ends. So after each reconnect, a background task searches for orphans and
 //! deletes them. The ledger tells that task where to look, and which nodes to leave alone.
 //!
-//! Most recipes put a GUID in their nodes' names. It ends with a *tag*, a keyed hash of the
-//! parent's path. Other names have no tag, such as those that the program chooses.
+//! The search must not delete nodes that the program has created directly. So most recipes mark
+//! their nodes with a *tag*: a hash of the parent's path under this client's secret key.
 //!
-//! * A node with a tagged name is recognized by its tag. It is in use while an [`Ownership`]
-//!   exists.
-//! * A work queue's claim is treated likewise, but has the tag in its data.
-//! * An untagged node is recognized by its [`Place`] and `czxid`. A sequential one is in use while
-//!   a [`NodeReservation`] exists. One with a fixed path is not recorded until it is released.
+//! | a recipe's node | is recognized by | is in use |
+//! |---|---|---|
+//! | with a GUID in its name | the tag at the end of the GUID | while its [`Ownership`] exists |
+//! | a work queue's claim | its [`Place`], and a tag in its data | while its `Ownership` exists |
+//! | untagged, sequential | its `Place` and `czxid` | while its [`NodeReservation`] exists |
+//! | untagged, at a fixed path | its `Place` and `czxid` | until its release records the `Place` |
 //!
 //! Releasing a node of any kind widens the [`SearchScope`].
 
@@ -34,7 +35,7 @@ use crate::{SessionId, Zxid, hash::HashKey};
 const MAX_PLACES: usize = 1024;
 
 /// The search for orphans lists the children of up to this many parents. If there are more, it
-/// lists all ephemeral nodes of the session instead. One semaphore uses two parents.
+/// lists all ephemeral nodes of the session instead. Two are enough for one semaphore.
 const MAX_PARENTS: usize = 2;
 
 /// Where the search for orphans must look: wherever recipes have released nodes.
@@ -79,7 +80,7 @@ pub(crate) struct NodeLedger {
     pub(crate) search_scope: SearchScope,
     /// For each place, the range of zxids in which a recipe may have created a node there.
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
-    /// The task to start after each reconnect, once a recipe has used the session.
+    /// Creates the search task. `None` until a recipe has used the session.
     pub(crate) orphan_search: Option<fn(Background) -> BoxedTask>,
     /// A search has needed `getEphemerals`, and the server does not support it. Such a server
     /// closes the connection on that request, so this session makes no further search.

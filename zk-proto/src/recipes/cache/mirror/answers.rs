@@ -31,6 +31,8 @@ use super::{
 use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
+    /// Ignores the answer unless its read is in flight. Throughout this file, `pending` says what
+    /// was read, and `sent` says whether that read is outdated and what waits for it.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.end_flight(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
@@ -54,11 +56,11 @@ impl Mirror {
 
     fn retry_read(&mut self, pending: &PendingRead, answer: &Answer) {
         if answer.is_throttled() {
-            // The server is overloaded, so mark the cache as stale until this read is answered.
-            // Adding the read to the latest resync does that, and reopens the resync if it has
-            // ended. A lost read does not need this, because the reconnect starts a new resync.
+            // The server is overloaded, so keep the cache stale until this read is answered: add
+            // the read to the latest resync, which reopens that resync if it has ended.
             self.pending_reads.queue_for_resync(pending.path.clone(), pending.read_kind, Expected::Anything);
         } else {
+            // If the read was lost, the reconnect starts a new resync anyway.
             self.pending_reads.requeue(pending);
         }
         self.update_removals();
@@ -132,23 +134,24 @@ impl Mirror {
     }
 
     fn apply_refusal(&mut self, path: &Arc<str>, error: Error, sent: &SentRead) {
-        let before = self.errors.insert(path.clone(), error.clone());
+        let old_error = self.errors.insert(path.clone(), error.clone());
         // On a new `NoAuth`, check the root too: the client may have lost its permission for the
         // whole tree, which sends no event. A resync has just read the root anyway.
-        let is_newly_denied = error == NO_AUTH && before.is_none();
+        let is_newly_denied = error == NO_AUTH && old_error.is_none();
         let is_part_of_resync = sent.follow_ups_block_resync;
         if is_newly_denied && !is_part_of_resync && self.root_error().is_none() {
             self.queue_read(&self.scope.root.clone(), ReadKind::Node);
         }
-        if before != Some(error) {
+        if old_error != Some(error) {
             self.errors_version += 1;
         }
     }
 
     fn apply_absence(&mut self, path: &Arc<str>, read_kind: ReadKind, sent: &SentRead) {
-        if sent.is_awaited {
-            // The removal of `/old` was waiting for this read of `/new`, but `/new` is gone too. A
-            // third node may have replaced it, so let the removal wait for later reads as well.
+        let delays_removal = sent.is_awaited;
+        if delays_removal {
+            // `/new` was to replace `/old`, but is gone too. A third node may have replaced it, so
+            // let the removal of `/old` wait for later reads as well.
             self.pending_reads.additions.extend_wait();
         }
         self.remove_after_additions(path);

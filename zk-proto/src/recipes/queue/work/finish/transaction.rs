@@ -53,23 +53,30 @@ impl ClaimedItem<'_> {
     pub(super) async fn prepare_new_entry(&self, disposition: Disposition<'_>) -> Result<Option<NewEntry>, Error> {
         let Self { store, claim, item, .. } = *self;
         let guid = Guid::new(&store.client, claim.session()).dashed();
-        let Disposition::Move { to } = disposition else { return Ok(None) };
-        // The label is the item's priority, due time or id.
-        let prefix = child(to, &store.name_format.prefix(item.label(), &guid));
-        if store.acl.is_some() {
-            return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
+        match disposition {
+            Disposition::Move { to } => {
+                // The label is the item's priority, due time or id.
+                let prefix = child(to, &store.name_format.prefix(item.label(), &guid));
+                let acl = match &store.acl {
+                    Some(queue_acl) => Some(queue_acl.clone()),
+                    None => self.inherited_acl(&prefix).await?,
+                };
+                Ok(Some(NewEntry { prefix, acl }))
+            }
+            Disposition::Delete => Ok(None),
         }
-        // The queue has no ACL of its own, so copy the old entry's. The result is `None` if all
-        // clients may change that ACL, or if this client's default ACL takes precedence.
-        let acl = acl_to_copy(&store.client, claim.session(), item.path(), &prefix).await?;
-        if acl.as_deref().is_some_and(|acl| acl.iter().any(has_masked_digest)) {
-            // The server hides digests from clients without `ADMIN`, so the ACL cannot be copied.
-            return Err(Error::Server(ErrorCode::NoAuth));
-        }
-        Ok(Some(NewEntry { prefix, acl }))
     }
 
-    /// Sends the transaction once, unless the item or the claim is already known to be gone.
+    /// Returns the old entry's ACL, or `None` if the new entry gets the client's default.
+    async fn inherited_acl(&self, new_prefix: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+        match acl_to_copy(&self.store.client, self.claim.session(), self.item.path(), new_prefix).await? {
+            // The server hides digests from clients without `ADMIN`, so the ACL cannot be copied.
+            Some(acl) if acl.iter().any(has_masked_digest) => Err(Error::Server(ErrorCode::NoAuth)),
+            acl => Ok(acl),
+        }
+    }
+
+    /// Sends the transaction once, unless a read before it finds the item or the claim gone.
     ///
     /// # Errors
     ///
@@ -120,20 +127,22 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced` begins with a check that the claim exists. If the client already considers the
-        // claim lost, it begins with a check that always fails.
         let fenced = claim.fenced_multi();
-        // Read the status afterwards, so that it shows any loss that `fenced_multi` has seen.
-        let is_presumed_lost = claim.status() == LockStatus::Lost(Loss::Presumed);
-        if !is_presumed_lost {
-            return Ok(Some(fenced));
-        }
-        // The loss is only presumed: no server has answered for so long that the session may have
-        // expired. `fenced` would fail even if the claim has survived, so ask the server.
-        match self.read_claim().await {
-            ClaimState::Held => Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session()))),
-            ClaimState::Refused(error) => Err(error),
-            ClaimState::Missing | ClaimState::SessionOver => Ok(None),
+        // Read the status second, so that it shows any loss that `fenced_multi` has seen.
+        match claim.status() {
+            // `fenced` checks that the claim exists. After a loss, its check always fails.
+            LockStatus::Held | LockStatus::InDoubt { .. } | LockStatus::Lost(Loss::SessionOver | Loss::Removed) => {
+                Ok(Some(fenced))
+            }
+            // No server has answered for so long that the session may have expired. `fenced` would
+            // fail even if the claim has survived, so ask the server.
+            LockStatus::Lost(Loss::Presumed) => match self.read_claim().await {
+                ClaimState::Held => {
+                    Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session())))
+                }
+                ClaimState::Refused(error) => Err(error),
+                ClaimState::Missing | ClaimState::SessionOver => Ok(None),
+            },
         }
     }
 }
