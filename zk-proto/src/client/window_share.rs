@@ -45,15 +45,18 @@ impl WindowShare {
         let session = &state.session;
         let limits = &session.config().limits;
         let bundle_size = reads_per_bundle(limits.bundled_reads, client.max_node_bytes);
+
         // Requests pass through the send queue (the *backlog*), so they must fit there too.
         let capacity = session.window().min(limits.backlog_requests);
-        // The session never splits a bundle, so both limits must allow whole bundles.
+        // Round up, because the session never splits a bundle.
         let window = capacity.div_ceil(bundle_size).saturating_mul(bundle_size);
-        let ramp_start = limits.min_in_flight_requests.max(bundle_size);
-
         let used_by_others = (session.in_flight_len() + session.backlog_len()).saturating_sub(unanswered);
+        let share_limit = fair_share(window, used_by_others, active_jobs);
+
+        let ramp_start = limits.min_in_flight_requests.max(bundle_size);
         let ramp_up_limit = self.ramp_up_limit(ramp_start, client.max_node_bytes);
-        fair_share(window, used_by_others, active_jobs).min(ramp_up_limit).max(1)
+
+        share_limit.min(ramp_up_limit).max(1)
     }
 
     /// Starts at `ramp_start`, and grows by one request for each recent reply. If the size of the

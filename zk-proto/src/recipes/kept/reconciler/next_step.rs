@@ -1,16 +1,13 @@
-//! Starts the next step for a `KeptNode`, given the node's latest `Stat` or data.
+//! Chooses the next step of a `KeptNode`'s background task: create, read, write, replace or wait.
 //!
-//! Suppose that another client keeps deleting the node:
+//! The caller sets the node's *desired data*, and each new value gets the next *generation* number.
+//! The task tracks two generations:
 //!
-//! 1. The task finds the node missing, and recreates it at once. Recreating, replacing or
-//!    overwriting the node is a *repair*.
-//! 2. The third repair in a row has to wait, so that the clients do not fight at full speed.
-//! 3. When the delay ends, the task sets `may_repair_without_delay`, and checks the node again. If
-//!    it is still missing, the repair runs at once.
+//! * `handled_generation`: the latest that it has fetched, with `acknowledge_desired_data`.
+//! * `known_data.generation`: the one that the node had when last seen.
 //!
-//! The *desired data* is the data that the node should have. The caller sets it, and each new value
-//! gets the next *generation* number. With `OnChange::Accept`, another client's write can replace
-//! it. `known_data` records the generation that the node had when last seen.
+//! Recreating, replacing or overwriting the node is a *repair*. Repeated repairs are delayed, so
+//! that the task does not fight another client at full speed.
 
 use std::time::Duration;
 
@@ -83,7 +80,11 @@ impl Reconciler {
     /// change.
     fn renew_ttl_or_watch(&mut self) {
         let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.node.ttl_timer.is_none();
-        if needs_renewal { self.start(StepContext::renew_ttl) } else { self.phase = Phase::Watching }
+        if needs_renewal {
+            self.start(StepContext::renew_ttl);
+        } else {
+            self.phase = Phase::Watching;
+        }
     }
 
     /// Replaces the node with one that this client creates.
@@ -135,7 +136,8 @@ impl Reconciler {
         });
     }
 
-    /// Runs `repair` now, or starts a delay if repairs are too frequent.
+    /// Runs `repair` now, or starts a delay if repairs are too frequent. When the delay ends, the
+    /// task sets `may_repair_without_delay` and checks the node again.
     pub(super) fn repair_or_back_off(&mut self, repair: impl FnOnce(&mut Self)) {
         if self.may_repair_without_delay {
             self.may_repair_without_delay = false;

@@ -4,9 +4,14 @@
 //! reconnect, this task lists the session's nodes. It deletes those that a recipe has created and
 //! no guard owns.
 //!
-//! Most recipe nodes have a *tag* in their name or data: a hash under this client's secret key. The
-//! client's in-memory *ledger* stores that key and the names that guards own. For nodes without a
-//! tag, it records where and when recipes have created them.
+//! The task recognizes a recipe's node in one of three ways:
+//!
+//! 1. Most nodes have a *tag* in their name: a hash under this client's secret key.
+//! 2. A *claim*, the node with which a worker locks a work queue's item, has the tag in its data.
+//! 3. If the program chose the name, there is no tag. The node's path and `czxid` must then match a
+//!    record of where and when recipes have created nodes.
+//!
+//! The client's in-memory *ledger* stores the key, these records and the names that guards own.
 
 use std::{ops::RangeInclusive, pin::Pin};
 
@@ -56,8 +61,7 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // The scope is `Below` if all released nodes had a tag and share a few parents. Listing those
-    // parents is then enough, except for a work queue, whose tags are in the nodes' data.
+    // If all released nodes had a tag in their name and share a few parents, list only those.
     if let SearchScope::Below(parents) = client.with_ledger(|ledger| ledger.search_scope.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -85,7 +89,8 @@ async fn unowned_below(client: &Client, session: SessionId, parents: &[String]) 
             listed => listed?,
         };
         let paths = names.iter().map(|name| child(parent, name));
-        for path in Vec::from_iter(paths.filter(|path| is_tagged_and_unowned(client, path, path::name(path)))) {
+        let candidates: Vec<_> = paths.filter(|path| is_tagged_and_unowned(client, path, path::name(path))).collect();
+        for path in candidates {
             let stat = client.exists(&path).in_session(session).retry_throttled().await?;
             if stat.is_some_and(|stat| stat.ephemeral_owner == session) {
                 unowned.push(path);
@@ -97,17 +102,19 @@ async fn unowned_below(client: &Client, session: SessionId, parents: &[String]) 
 
 /// Returns the node to delete if a recipe has created the one at `path`, and no guard owns it.
 async fn identify_orphan(client: &Client, session: SessionId, path: String) -> Result<Option<NodeToDelete>, Error> {
-    // The tag is in the node's name.
+    // 1. A tag in the name.
     if is_tagged_and_unowned(client, &path, path::name(&path)) {
         return Ok(Some(NodeToDelete::AtPath { path }));
     }
-    // A work queue puts the tag in the data.
+
+    // 2. A claim, with a tag in the data.
     if has_claims(client, path::parent(&path).unwrap_or("/")) {
         let (data, _) = client.get_data(&path).in_session(session).retry_throttled().await?;
         let token = String::from_utf8_lossy(&data).into_owned();
         return Ok(is_tagged_and_unowned(client, &path, &token).then_some(NodeToDelete::ByToken { path, token }));
     }
-    // There is no tag if the program chose the name. Go by the path and `czxid`.
+
+    // 3. No tag.
     let Some(own_zxids) = recorded_zxids(client, &path) else { return Ok(None) };
     let Some(stat) = client.exists(&path).in_session(session).retry_throttled().await? else { return Ok(None) };
     let is_recipe_node = stat.ephemeral_owner == session && own_zxids.contains(&stat.czxid);
@@ -122,13 +129,12 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
 /// Returns whether the node at `path` has this client's tag, but no guard owns it.
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
-        // The ledger has names without their sequence numbers, which follow the tag.
-        up_to_valid_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
+        let name_without_number = up_to_valid_tag(ledger, path, name_or_data);
+        name_without_number.is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }
 
-/// Returns whether the client has created claims below `parent`. A claim is the ephemeral node with
-/// which a worker locks an item of a work queue.
+/// Returns whether the client has created claims below `parent`.
 fn has_claims(client: &Client, parent: &str) -> bool {
     let place = Place::ClaimsBelow(parent.to_owned());
     client.with_ledger(|ledger| ledger.places.contains_key(&place))

@@ -3,8 +3,8 @@
 //! Such servers close the handshake without a response, but so do servers without a quorum. If that
 //! persists, the client asks each server for its last zxid to tell the two apart.
 //!
-//! A [`Server`] value is a dial *target*: a host name and port, and which address of that name to
-//! try first. If the server list (`rotation`) has only one name, each address counts as a server.
+//! Each host name in the server list (`rotation`) counts as one server. But if the list has only
+//! one name, each of its addresses does.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -26,6 +26,13 @@ pub(in crate::session) struct ClosedHandshakes {
     pub(crate) behind: Vec<Server>,
 }
 
+impl ClosedHandshakes {
+    fn is_known_behind(&self, target: &Server, servers_per_name: usize) -> bool {
+        let address_index = |server: &Server| server.first_address(servers_per_name);
+        self.behind.iter().any(|known| known.same_place(target) && address_index(known) == address_index(target))
+    }
+}
+
 impl<T, W: Clone> Session<T, W> {
     /// Counts a closed handshake, and probes `target` if handshakes keep being closed.
     pub(in crate::session) fn record_closed_handshake(&mut self, target: Server) {
@@ -40,12 +47,7 @@ impl<T, W: Clone> Session<T, W> {
         closed.count += 1;
 
         let rounds = closed.count as usize / self.rotation.len();
-        let servers_per_name = self.rotation.servers_per_name();
-        let is_same_server = |other: &Server| {
-            let is_same_host_and_port = other.same_place(&target);
-            is_same_host_and_port && other.first_address(servers_per_name) == target.first_address(servers_per_name)
-        };
-        let is_known_behind = closed.behind.iter().any(is_same_server);
+        let is_known_behind = closed.is_known_behind(&target, self.rotation.servers_per_name());
         let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
         if rounds >= MIN_ROUNDS && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
             self.start_probe(target, Question::LastZxid);

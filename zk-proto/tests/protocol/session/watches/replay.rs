@@ -4,12 +4,13 @@
 //! Suppose `/a` has changed in between. The server then fires a one-shot watch on `/a` at once. It
 //! does not do so for a persistent watch, so the session gives each of those a `Resync` event.
 //!
-//! Through a [`Pair`], each test plays both the application and the server. `register_watch` sends
-//! a request, answers it, and discards all events so far. It tags the watch `w`, so events read
-//! like `w: Resync /a`. `pair.watch` only submits the request: `'a'` tags that request, and the
-//! string tags its watch. The session does not decode reply bodies here, so `stat_body()` can
-//! answer any request. A *link* is one connection. `pair.reconnect()` resumes the session on a new
-//! one, and leaves the replay for the test to take and answer.
+//! Through a [`Pair`], each test plays both the application and the server:
+//!
+//! * `pair.watch(request, request_tag, watch_tag)` submits a request that sets a watch.
+//! * `register_watch` also answers it, and discards all events so far. It tags the watch `w`, so
+//!   events read like `w: Resync /a`.
+//! * `pair.reconnect()` resumes the session on a new connection, or *link*. The test then takes and
+//!   answers the replay's requests.
 
 use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node};
 use crate::session::support::*;
@@ -158,7 +159,7 @@ fn persistent_watches_get_a_resync_each_time_their_replay_is_throttled() {
     }
 
     pair.answer_next(&[]);
-    assert_eq!(pair.take_events(), [""; 0]);
+    pair.assert_no_events();
 }
 
 /// On a path with a persistent watch, the session fires one-shot watches itself, from the events of
@@ -171,8 +172,7 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     register_watch(&mut pair, &persistent("/b"));
     pair.reconnect();
     pair.take_events();
-    // This read sets no watch on the server: it gets its event through the persistent watch on
-    // `/a`. If that one is deferred, nothing watches `/a` during the back-off.
+    // This read sets no watch on the server, and relies on the persistent one.
     pair.watch(&Exists::new("/a"), 'a', "once");
     let sent = pair.take_requests();
     let set_watches = &sent[0];
@@ -317,9 +317,7 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     let mut pair = with_one_small_frame_per_transmit();
     let paths: Vec<_> = (0..9).map(|n| format!("/path/{n}")).collect();
     let watches: Vec<_> = paths.iter().map(|path| pair.watch(&GetData::new(path), 'a', "w")).collect();
-    pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
-    // The harness starts at zxid 100, and adds one for each of the nine replies.
-    let zxid_after_reads = Zxid(109);
+    take_and_answer_requests(&mut pair);
     pair.reconnect();
     let link = pair.link_id();
     // Send part of the replay. Four frames do not reach the last path, `/path/8`.
@@ -334,7 +332,8 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     assert!(sent.iter().all(|request| request.op == OpCode::SetWatches));
     let set: Vec<_> = sent.iter().flat_map(|request| request.watch_paths().all()).collect();
     assert_eq!(set, paths[..8], "the removed watch is not replayed");
-    assert_eq!(pair.session().last_zxid(), zxid_after_reads, "all reads were answered");
+    // The server starts at zxid 100, and adds one for each reply.
+    assert_eq!(pair.session().last_zxid(), Zxid(100 + 9), "all reads were answered");
 }
 
 #[test]
@@ -349,18 +348,15 @@ fn removing_a_half_replayed_path_skips_no_watch_of_the_next_path() {
         pair.watch(&GetChildren::new("/needs-two-frames"), 'b', "w"),
     ];
     pair.watch(&GetData::new("/next"), 'c', "w");
-    pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
+    take_and_answer_requests(&mut pair);
     pair.reconnect();
     pair.flush_one_transmit(pair.link_id());
 
-    removed.iter().for_each(|watch| _ = pair.with_session(|session| session.unwatch(*watch)));
+    for watch in removed {
+        _ = pair.with_session(|session| session.unwatch(watch));
+    }
 
-    let set: Vec<_> = pair
-        .take_requests()
-        .iter()
-        .filter(|request| request.op == OpCode::SetWatches)
-        .map(ReceivedRequest::watch_paths)
-        .collect();
+    let set = replayed_paths(&pair.take_requests());
     assert!(set.iter().any(|paths| paths.data.contains(&"/next".to_owned())), "{set:?}");
 }
 
@@ -371,7 +367,7 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_duri
     // `helping_bytes` is the target size of a transmit, so each transmit has one frame.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.helping_bytes = 1));
     let recursive = pair.watch(&recursive("/a"), 'a', "w");
-    pair.take_requests().iter().for_each(|request| pair.answer(request, &stat_body()));
+    take_and_answer_requests(&mut pair);
     register_watch(&mut pair, &GetChildren::new("/a"));
     pair.reconnect();
     // Send only the first frame, which has the recursive watch.
@@ -380,12 +376,24 @@ fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_duri
     pair.with_session(|session| session.unwatch(recursive));
 
     // Also collect any requests that the session sends only after these replies.
-    let mut sent = pair.take_requests();
-    sent.iter().for_each(|request| pair.answer(request, &stat_body()));
+    let mut sent = take_and_answer_requests(&mut pair);
     sent.extend(pair.take_requests());
-    let set: Vec<_> =
-        sent.iter().filter(|request| request.op == OpCode::SetWatches).map(ReceivedRequest::watch_paths).collect();
+    let set = replayed_paths(&sent);
     assert!(set.iter().any(|paths| paths.child == ["/a"]), "{sent:?}");
+}
+
+/// Answers each request with a `Stat`. Any body would do, as the session does not decode it here.
+fn take_and_answer_requests(pair: &mut Pair) -> Vec<ReceivedRequest> {
+    let requests = pair.take_requests();
+    for request in &requests {
+        pair.answer(request, &stat_body());
+    }
+    requests
+}
+
+/// Returns the paths of each setWatches request in `sent`.
+fn replayed_paths(sent: &[ReceivedRequest]) -> Vec<WatchPaths> {
+    sent.iter().filter(|request| request.op == OpCode::SetWatches).map(ReceivedRequest::watch_paths).collect()
 }
 
 /// Returns a session that replays its watches in small frames, one in each transmit.
