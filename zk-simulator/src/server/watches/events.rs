@@ -40,14 +40,14 @@ impl Server {
     pub(crate) fn fire(&mut self, list: WatchList, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
             // ClickHouse Keeper 26 checks no ACL, and sends one event per matching watch, with the
-            // watched path. Older Keepers take the same route as ZooKeeper, below.
+            // watched path.
             for (watched, slot) in self.watches.fire_per_mode(list, path, event) {
                 self.send_event(slot, &Text::from(watched), event, NO_ZXID);
             }
-            return;
+        } else {
+            let watchers = self.watches.fire(list, path, event);
+            self.notify_watchers(watchers, path, event, acl, zxid);
         }
-        let watchers = self.watches.fire(list, path, event);
-        self.notify_watchers(watchers, path, event, acl, zxid);
     }
 
     /// Sends `NodeDeleted` for the data watches and the child watches on a node. If a connection
@@ -65,9 +65,6 @@ impl Server {
     }
 
     /// Sends one event to each of `watchers`, unless the ACL check withholds it.
-    ///
-    /// The old `Version::Keeper` sorts before all ZooKeeper releases, so it sends no zxid and
-    /// checks no ACL. This is never called for `Keeper26`, which `fire` handles itself.
     fn notify_watchers(
         &mut self,
         watchers: BTreeSet<ConnectionSlot>,
@@ -76,8 +73,11 @@ impl Server {
         acl: &AclList,
         zxid: Zxid,
     ) {
-        let zxid = if self.options.version < Version::V3_9 { NO_ZXID } else { zxid };
-        let checks_acl = self.options.version >= Version::V3_8;
+        let (checks_acl, zxid) = match self.options.version {
+            Version::Keeper | Version::Keeper26 | Version::V3_4 | Version::V3_5 => (false, NO_ZXID),
+            Version::V3_8 => (true, NO_ZXID),
+            Version::V3_9 => (true, zxid),
+        };
         for slot in watchers {
             let is_withheld = checks_acl && !self.may_read(slot, acl);
             if self.connections.get(slot).is_some() && !is_withheld {
@@ -266,20 +266,20 @@ mod tests {
             persistent_recursive_watches: empty(),
         };
         let with_null_path = || Some(vec![None, text("/a")]);
-        let mut err = |request: &SetWatches2| harness.call(connection, OpCode::SetWatches2, request).header.err;
+        let mut reply_code = |request: &SetWatches2| harness.call(connection, OpCode::SetWatches2, request).header.err;
 
-        let both = SetWatches2 {
+        let persistent_only = SetWatches2 {
             persistent_watches: with_null_path(),
             persistent_recursive_watches: with_null_path(),
             ..no_watches.clone()
         };
-        assert_eq!(err(&both), ErrorCode::Ok);
-        for list in [
+        assert_eq!(reply_code(&persistent_only), ErrorCode::Ok);
+        for one_shot in [
             SetWatches2 { data_watches: with_null_path(), ..no_watches.clone() },
             SetWatches2 { exist_watches: with_null_path(), ..no_watches.clone() },
             SetWatches2 { child_watches: with_null_path(), ..no_watches.clone() },
         ] {
-            assert_eq!(err(&list), ErrorCode::MarshallingError, "{list:?}");
+            assert_eq!(reply_code(&one_shot), ErrorCode::MarshallingError, "{one_shot:?}");
         }
         // Only the first request set watches on `/a`: a recursive one, and a persistent one that
         // counts twice, as a data watch and as a child watch.

@@ -34,6 +34,11 @@ const PATH: &str = "/shared";
 
 const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 
+/// In some runs, members disagree about which partitions exist. Each uses one of these sets, and
+/// must report the members with the other set as `dissenters`. Both sets have the same size, so the
+/// recipe must compare the names.
+const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
+
 /// The holder of `PARTITIONS[i]` writes its fencing token to `GUARDED[i]`. The `script` module
 /// checks that the tokens in these nodes never decrease.
 const GUARDED: [&str; PARTITIONS.len()] =
@@ -51,7 +56,7 @@ const RELEASE: ReleaseSpec =
 /// them becomes an active member. The others are `Blocked` until that node is deleted.
 const COMMON_ID: &str = "common";
 
-// Labels of coverage counters.
+// Labels of coverage counters. "Asked for" means that the recipe wants a partition back.
 const ASSIGNED: &str = "handed out";
 const ENDED_BY_REASSIGNMENT: &str = "asked for: Reassigned";
 const ENDED_BY_LEAVING: &str = "asked for: Left";
@@ -95,15 +100,10 @@ impl Workload for Partitions {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        PartitionScript { partition_set_count: if rng.once_in(4) { 2 } else { 1 }, ..PartitionScript::default() }
-            .into_application()
+        let partition_set_count = if rng.once_in(4) { 2 } else { 1 };
+        PartitionScript { partition_set_count, ..PartitionScript::default() }.into_application()
     }
 }
-
-/// In some runs, members disagree about which partitions exist. Each uses one of these sets, and
-/// must report the members with the other set as `dissenters`. Both sets have the same size, so the
-/// recipe must compare the names.
-const PARTITION_SETS: [&[&str]; 2] = [&["p0", "p1", "p2", "p3", "p4"], &["p1", "p2", "p3", "p4", "p5"]];
 
 /// A membership that has not ended.
 struct Member {
@@ -112,17 +112,16 @@ struct Member {
     number: u64,
     id: String,
     /// An index into [`PARTITION_SETS`].
-    set: usize,
+    set_index: usize,
     /// The recipe's handle, which yields the partitions that are assigned to the member.
-    handle: Share,
+    share: Share,
 }
 
 #[derive(PartialEq, Eq)]
 struct Assignment {
-    /// The number of the member.
-    member: u64,
+    member_number: u64,
     /// An index into [`PARTITIONS`].
-    partition: usize,
+    partition_index: usize,
 }
 
 #[derive(Default)]
@@ -142,12 +141,12 @@ impl Script for PartitionScript {
     const CHECK: &'static str = "partitions";
 
     fn start(worker: Worker<Self>) {
-        let set = worker.below(worker.shared.partition_set_count);
-        let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set]).expect("the path is valid");
+        let set_index = worker.below(worker.shared.partition_set_count);
+        let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set_index]).expect("the path is valid");
         let rebalance_delay = worker.millis(0, 1_500);
         let partitioner = partitioner.settle(rebalance_delay);
         for task in 0..worker.between(1, 2) {
-            worker.spawn(worker.clone().join_and_leave(partitioner.clone(), set, task));
+            worker.spawn(worker.clone().join_and_leave(partitioner.clone(), set_index, task));
         }
     }
 
@@ -163,7 +162,7 @@ impl Script for PartitionScript {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let members = self.members.of_live_clients();
         // `Present` means that the member believes it has its node in the group.
-        let has_node = |member: &&Member| matches!(member.handle.membership().state(), KeptState::Present(_));
+        let has_node = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
         let active: Vec<&Member> = members.iter().map(|member| &member.value).filter(has_node).collect();
         members.iter().try_for_each(|member| check_member(member, &active))?;
         let member_nodes = oracle.children(&format!("{PATH}/members")).count();
@@ -183,7 +182,7 @@ impl PartitionScript {
     fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
         let assigned = self.assigned.all();
         let held_with_lock_node = self.assumed_holds.with_existing_node(oracle);
-        let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
+        let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set_index).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
             let expected_contenders = sets_in_use.iter().filter(|set| PARTITION_SETS[**set].contains(name)).count();
             let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
@@ -192,7 +191,7 @@ impl PartitionScript {
             })?;
 
             let expected_holders = expected_contenders.min(1);
-            let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
+            let assignments = assigned.iter().filter(|assigned| assigned.partition_index == index).count();
             let holders = held_with_lock_node.iter().filter(|partition| **partition == index).count();
             ensure(assignments == expected_holders && holders == expected_holders, Self::CHECK, || {
                 format!("{name} has {assignments} assignments and {holders} holders, expected {expected_holders} each")
@@ -208,7 +207,8 @@ impl PartitionScript {
             return Ok(());
         }
         let assigned = self.assigned.all();
-        let count = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
+        let count =
+            |member: &&Member| assigned.iter().filter(|assigned| assigned.member_number == member.number).count();
         let counts: Vec<usize> = active.iter().map(count).collect();
         let is_even = counts.iter().all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1));
         ensure(is_even, Self::CHECK, || format!("the members' partition counts differ by more than one: {counts:?}"))
@@ -225,10 +225,10 @@ fn lists_exactly(reported: &[Arc<str>], members: &[&Member]) -> bool {
 /// Checks at rest that `member` lists exactly the `active` members. It must be active itself, or
 /// wait for `COMMON_ID` without any partitions.
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
-    let state = member.handle.state();
-    let membership = member.handle.membership().state();
+    let state = member.share.state();
+    let membership = member.share.membership().state();
     let (agreeing, dissenting): (Vec<&Member>, Vec<&Member>) =
-        active.iter().copied().partition(|other| other.set == member.set);
+        active.iter().copied().partition(|other| other.set_index == member.set_index);
     // `refusal` is a server error that the recipe still reports. `due` lists the partitions that
     // are assigned to the member.
     let is_up_to_date = lists_exactly(&state.members, &agreeing)
@@ -239,7 +239,7 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
         KeptState::Present(_) if is_up_to_date => Ok(()),
         KeptState::Blocked { .. } if is_up_to_date && expects_no_partitions && member.id == COMMON_ID => Ok(()),
         _ => Err(member.violation(
-            "partitions",
+            PartitionScript::CHECK,
             format!("has member {} in a wrong final state: {membership:?}, {state:?}", member.id),
         )),
     }
@@ -247,13 +247,13 @@ fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violat
 
 impl Worker<PartitionScript> {
     /// Joins and leaves again and again, mostly with the same id.
-    async fn join_and_leave(self, partitioner: Partitioner, set: usize, task: usize) {
+    async fn join_and_leave(self, partitioner: Partitioner, set_index: usize, task: usize) {
         self.create_empty_nodes(&GUARDED).await;
         while self.may_start_work() {
-            if let Some(member) = self.join(&partitioner, set, task) {
+            if let Some(member) = self.join(&partitioner, set_index, task) {
                 // Work as a member for a random time.
                 _ = self.timeout_up_to_ms(15_000, self.accept_partitions(&member)).await;
-                let is_blocked = matches!(member.handle.membership().state(), KeptState::Blocked { .. });
+                let is_blocked = matches!(member.share.membership().state(), KeptState::Blocked { .. });
                 if self.have_faults_ended() {
                     // Stay in the group until the run ends, so that `check_at_rest` finds a stable
                     // assignment.
@@ -263,10 +263,10 @@ impl Worker<PartitionScript> {
                     return self.wait_for_shutdown().await;
                 }
                 self.count_if(is_blocked, "blocked");
-                let handle = member.into_value().handle;
+                let share = member.into_value().share;
                 // The simulator injects quotas and ACLs. One at or below `PATH` may make `leave`
                 // fail without failing the run.
-                self.release(&[PATH], handle, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
+                self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 break;
@@ -276,19 +276,19 @@ impl Worker<PartitionScript> {
     }
 
     fn count_member_at_rest(&self, member: &Member) {
-        let state = member.handle.state();
+        let state = member.share.state();
         self.count("member at rest");
         self.count_if(!state.dissenters.is_empty(), "dissent at rest");
-        self.count_if(state.members.len() > PARTITION_SETS[member.set].len(), "more members than partitions");
+        self.count_if(state.members.len() > PARTITION_SETS[member.set_index].len(), "more members than partitions");
     }
 
     /// Joins the group, or returns `None` if the partitioner refuses the id. The member's own id
     /// consists of the process number and `task`, the worker's index in its process.
-    fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
+    fn join(&self, partitioner: &Partitioner, set_index: usize, task: usize) -> Option<Rc<Entry<Member>>> {
         let is_common = self.once_in(5);
         let id = if is_common { COMMON_ID.to_string() } else { format!("host-{}-{task}", self.process_number()) };
-        let handle = match partitioner.join(&id) {
-            Ok(handle) => handle,
+        let share = match partitioner.join(&id) {
+            Ok(share) => share,
             Err(error) => {
                 // The tasks of one process share a partitioner, which refuses an id that it already
                 // uses. Only a duplicate in another process becomes `Blocked`.
@@ -301,12 +301,12 @@ impl Worker<PartitionScript> {
         let number = self.shared.join_count.get() + 1;
         self.shared.join_count.set(number);
         self.note(|| format!("joins as {id}, share {number}"));
-        Some(self.shared.members.add(self, Member { number, id, set, handle }))
+        Some(self.shared.members.add(self, Member { number, id, set_index, share }))
     }
 
     /// Starts a task for each partition that is assigned.
     async fn accept_partitions(&self, member: &Member) {
-        while let Ok(partition) = member.handle.next().await {
+        while let Ok(partition) = member.share.next().await {
             self.spawn(self.clone().hold(member.number, partition));
             // Imitate a busy program: a partition may be lost or reassigned before it is accepted.
             let is_slow = !self.have_faults_ended() && self.once_in(4);
@@ -320,7 +320,7 @@ impl Worker<PartitionScript> {
     async fn hold(self, member_number: u64, partition: Partition) {
         let name = partition.name();
         let index = PARTITIONS.iter().position(|other| *other == name).unwrap_or_default();
-        let assignment = Assignment { member: member_number, partition: index };
+        let assignment = Assignment { member_number, partition_index: index };
         let is_new = self.shared.assigned.all().iter().all(|other| other.value != assignment);
         self.require(is_new, || format!("share {member_number} was assigned {name} again before releasing it"));
         // `note` writes to the run's trace. `held()` is the guard of the partition's lock.
@@ -357,6 +357,7 @@ impl Worker<PartitionScript> {
         let held = partition.held();
         let mut previous_status = LockStatus::Held;
         while !self.have_faults_ended() {
+            // Each of the three disruptions has a chance of 1 in 16. Otherwise, the member writes.
             match self.below(16) {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,
                 1 => self.delete_random_member().await,

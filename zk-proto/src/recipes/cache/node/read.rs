@@ -25,37 +25,39 @@ pub(super) enum NodeRead {
 /// If the cached data is still current, an `exists` can confirm that and save the download. This
 /// pays off only if the data is larger than the traffic of that `exists`, `REQUEST_BYTES`.
 pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>) -> Result<NodeRead, Error> {
-    // Keep the watcher of `exists` until the loop below has set a new one. Dropping a path's last
-    // watcher would make the client remove the server's watch, only to set it again.
-    let _exists_watcher = match cached {
+    let mut _exists_watcher = None;
+    match cached {
         Some(NodeState::Present { data, stat: cached_stat }) if data.len() > REQUEST_BYTES => {
             let (stat, watcher) = client.exists(path).watch().await?;
             if let Some(stat) = stat.filter(|stat| is_unchanged(stat, &cached_stat)) {
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
-            Some(watcher)
+            // Keep this watcher until the loop below has set a new one. Dropping a path's last
+            // watcher would make the client remove the server's watch, only to set it again.
+            _exists_watcher = Some(watcher);
         }
-        Some(_) | None => None,
-    };
+        Some(_) | None => {}
+    }
+
     loop {
         // `watch_copied` also copies the data, so that the cache does not pin the read buffer.
-        let denial = match client.get_data(path).watch_copied().await {
+        let no_auth_error = match client.get_data(path).watch_copied().await {
             Ok((data, stat, watcher)) => {
                 let watcher = CheckedWatcher::of_cached(client, path, Some(stat), watcher);
                 return Ok(NodeRead::Node(NodeState::Present { data, stat }, watcher));
             }
-            // A failed `get_data` sets no watch, so these two cases fall back on `exists`.
             Err(Error::Server(ErrorCode::NoNode)) => None,
             Err(error @ Error::Server(ErrorCode::NoAuth)) => Some(error),
             Err(error) => return Err(error),
         };
+        // The node was missing or unreadable. A failed `get_data` sets no watch, so use `exists`.
         let (stat, watcher) = client.exists(path).watch().await?;
         let watcher = CheckedWatcher::of_cached(client, path, stat, watcher);
-        match (stat, denial) {
+        match (stat, no_auth_error) {
             (None, _) => return Ok(NodeRead::Node(NodeState::Absent, watcher)),
             (Some(_), Some(error)) => return Ok(NodeRead::Denied(error, watcher)),
-            // The node was created between the two requests.
+            // The node was created between the two requests. Read it again.
             (Some(_), None) => {}
         }
     }

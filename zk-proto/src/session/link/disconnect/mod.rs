@@ -33,7 +33,7 @@ impl<T, W: Clone> Session<T, W> {
         // These steps read the link's phase, which `go_offline` replaces.
         let is_handshake_closed = self.is_handshake_closed_by_peer(&cause);
         let has_expiry_check_failed = self.has_expiry_check_failed(&cause);
-        self.record_disconnect(&cause);
+        self.update_bookkeeping(&cause);
         let backoff = self.backoff_after(&cause);
 
         // A deliberate move needs no back-off: with `None`, the session dials as soon as the driver
@@ -60,14 +60,14 @@ impl<T, W: Clone> Session<T, W> {
         awaits_connect_response && matches!(cause, DisconnectReason::Hangup | DisconnectReason::Transport(_))
     }
 
-    fn record_disconnect(&mut self, cause: &DisconnectReason) {
+    fn update_bookkeeping(&mut self, cause: &DisconnectReason) {
         #[cfg(feature = "recipes")]
         self.track_late_writes(cause);
         self.reset_backoff_if_stable(cause);
         self.record_silence(cause);
         self.record_link_end(cause);
         self.update_last_server(cause);
-        self.record_failed_round(cause);
+        self.detect_failed_round(cause);
     }
 
     /// A protocol violation may recur on each link, so it never resets the back-off.
@@ -114,8 +114,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Records a failed *round*, one dial to each server. That ends a fail-fast connect.
-    fn record_failed_round(&mut self, cause: &DisconnectReason) {
+    /// A *round* is one dial to each server. A failed round ends a fail-fast connect.
+    fn detect_failed_round(&mut self, cause: &DisconnectReason) {
         if *cause != DisconnectReason::Left && self.dials_since_stable as usize >= self.dials_per_round() {
             self.has_failed_round = true;
         }
@@ -150,29 +150,38 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    fn suspend(&mut self, mut ready: Ready<T>, cause: DisconnectReason) {
-        // Suppose that a `setWatches` asked for the changes since zxid 5, and has not succeeded.
-        // The next link must ask since 5 again, even if `last_zxid` is now 9, or events are lost.
-        let oldest_unrestored_zxid = self.oldest_unrestored_zxid(&ready);
-        if let Some(registry) = self.watches.existing() {
-            registry.link_lost(oldest_unrestored_zxid);
-        }
+    /// Suspends the session after an established link has ended.
+    fn suspend(&mut self, ready: Ready<T>, cause: DisconnectReason) {
+        self.suspend_watches(&ready);
         // Close any probe, an extra connection that asks a server for its status.
         self.probe = None;
         // Stop sending `Resync` events to persistent watches. The next link starts them anew.
         self.resync = None;
-        // An oversized request or reply may have caused the disconnect, and would do so again. So
-        // count the loss towards the resend limits, and make later batches smaller.
-        resend_limits::record_connection_loss(&mut ready.in_flight, &cause);
-        self.shrink_combined_requests(&mut ready);
-        self.requeue_or_fail_requests(ready);
-        // A lost `multiRead` may have too large a reply. Estimate its size with `exists` calls.
-        self.measure_lost_reads();
+        self.suspend_requests(ready, &cause);
         // The reason to report if guards, such as locks, expire before the session reconnects.
         let lapse = if cause == DisconnectReason::Silence { Lapse::Stalled } else { Lapse::Disconnected };
         self.liveness.handle_disconnected(self.now, lapse);
         let valid_until = self.valid_until().unwrap_or(self.now);
         self.set_state(State::Suspended { cause, valid_until });
+    }
+
+    /// If this link has not restored all watches, the next one must ask for events since the same
+    /// zxid, or some are lost.
+    fn suspend_watches(&mut self, ready: &Ready<T>) {
+        let oldest_unrestored_zxid = self.oldest_unrestored_zxid(ready);
+        if let Some(registry) = self.watches.existing() {
+            registry.link_lost(oldest_unrestored_zxid);
+        }
+    }
+
+    fn suspend_requests(&mut self, mut ready: Ready<T>, cause: &DisconnectReason) {
+        // An oversized request or reply may have caused the disconnect, and would do so again. So
+        // count the loss towards the resend limits, and make later batches smaller.
+        resend_limits::record_connection_loss(&mut ready.in_flight, cause);
+        self.shrink_combined_requests(&mut ready);
+        self.requeue_or_fail_requests(ready);
+        // A lost `multiRead` may have too large a reply. Estimate its size with `exists` calls.
+        self.measure_lost_reads();
     }
 
     /// Returns whether a closing session can end with this link. It reconnects instead if:
