@@ -10,7 +10,8 @@
 //!    caller could delete the node, and the late write would create it again.
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A `set_data` or `delete` takes the same steps.
+//! A `set_data` or `delete` takes the same steps. A [`LateWriteTracker`], created before the first
+//! attempt, knows whether a server has stalled since, and does the waiting.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -95,10 +96,12 @@ impl<'a> RetriedCall<'a> {
 
     /// Makes the first attempt, and recovers if its reply is lost.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
-        // `send` runs first. `after_send` then gets its output, even after an error.
-        let send = || self.first_attempt(&operation);
-        let after_send = |tracker, (start, result)| self.recover_if_lost(&operation, tracker, start, result);
-        with_late_write_tracker(self.client, send, after_send).await
+        with_late_write_tracker(
+            self.client,
+            || self.first_attempt(&operation),
+            |tracker, (start, result)| self.recover_if_lost(&operation, tracker, start, result),
+        )
+        .await
     }
 
     async fn first_attempt<O: Operation>(self, operation: &O) -> (CallStart, Result<O::Output, Error>) {
@@ -240,7 +243,7 @@ impl<'a> RetriedCall<'a> {
             Finding::Applied(applied) => Ok(applied),
             Finding::NotApplied => Err(error),
             Finding::Unknown => match error.code() {
-                // `LostRepeatedly` already says that the write may have been applied.
+                // The write was lost too often. That error already says it may have been applied.
                 None => Err(error),
                 // The node is gone, so nothing of the write remains either way.
                 Some(ErrorCode::NoNode) => Err(error),

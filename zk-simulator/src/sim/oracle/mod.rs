@@ -2,7 +2,8 @@
 //!
 //! It is built from the committed transactions by the rules of the protocol, independently of the
 //! server's code, so that a bug in either shows as a difference. Every node keeps all its past
-//! states, so a check can ask for the state at any transaction.
+//! states, so a check can ask for the state at any transaction. The oracle also keeps a summary
+//! of each session ([`Life`]) and of each transaction ([`Deed`]). `commit` adds to the history.
 //!
 //! The oracle also records the effects of two faults, for which checks must allow:
 //!
@@ -109,6 +110,7 @@ pub struct Oracle {
     hidden_until: BTreeMap<Arc<str>, Zxid>,
     /// The transactions that changed a hidden node or its list of children, with that node.
     withheld_events: Vec<(Zxid, Arc<str>)>,
+    /// The last committed transaction.
     last: Zxid,
     /// Whether the servers put the zxid of the change into watch events, as 3.9 and later do.
     pub(crate) events_have_zxids: bool,
@@ -127,7 +129,7 @@ impl Oracle {
     }
 
     /// Records a node that exists before the first transaction.
-    pub(crate) fn add_initial_node(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
+    pub(crate) fn add_initial_node(&mut self, node_path: &str, data: Option<Bytes>, stat: &Stat) {
         let state = NodeState {
             data,
             czxid: stat.czxid,
@@ -139,11 +141,11 @@ impl Oracle {
             owner: stat.ephemeral_owner,
             children: stat.num_children,
         };
-        let at: Arc<str> = at.into();
-        if let Some(parent) = path::parent(&at) {
-            self.children.entry(parent.into()).or_default().insert(at.clone());
+        let node_path: Arc<str> = node_path.into();
+        if let Some(parent) = path::parent(&node_path) {
+            self.children.entry(parent.into()).or_default().insert(node_path.clone());
         }
-        self.nodes.insert(at, vec![(Zxid(0), Some(state))]);
+        self.nodes.insert(node_path, vec![(Zxid(0), Some(state))]);
     }
 
     /// Returns the zxid of the last committed transaction.
@@ -186,9 +188,9 @@ impl Oracle {
         found
     }
 
-    /// Returns the paths of all nodes.
+    /// Returns the paths of all nodes that exist now.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
-        let existing = self.nodes.iter().filter(|(_, states)| matches!(states.last(), Some((_, Some(_)))));
+        let existing = self.nodes.iter().filter(|(_, states)| states.last().is_some_and(|(_, state)| state.is_some()));
         existing.map(|(path, _)| path.as_ref())
     }
 
@@ -221,7 +223,7 @@ impl Oracle {
         self.transaction(zxid)
     }
 
-    /// The same as [`deed`](Self::deed), for use within this crate.
+    /// Returns what a transaction did. The public API offers this as [`deed`](Self::deed).
     pub(crate) fn transaction(&self, zxid: Zxid) -> Option<&Deed> {
         self.transactions.get(&zxid)
     }

@@ -35,6 +35,7 @@ pub(super) enum StatFreshness {
 
 impl Reconciler {
     pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
+        // Records whether the step may have left a sequential node whose path is unknown.
         self.location.handle_failure(step);
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
@@ -43,7 +44,7 @@ impl Reconciler {
                 self.phase = Phase::Idle;
             }
             ErrorClass::Throttled => {
-                // A deletion may have triggered this check, so stop reporting the node as present.
+                // Without the check's result, the task cannot rule out that the node was deleted.
                 if step == StepKind::Check {
                     self.publish(KeptState::Pending);
                 }
@@ -78,7 +79,7 @@ impl Reconciler {
             (StepKind::Read, Some(ErrorCode::NoAuth)) if self.overwrites_foreign_data() => {
                 self.overwrite_unreadable_node();
             }
-            // ACL and quota errors match both tests. They are retried, so this one comes first.
+            // ACL and quota errors also need intervention, but are retried as refusals.
             _ if is_temporary_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if needs_intervention(error) => self.fail_without_retry_timer(error),
             _ => self.fail_and_retry_later(error),
@@ -93,10 +94,11 @@ impl Reconciler {
 
     fn is_due_to_changed_node(&self, error: &Error, step: StepKind) -> bool {
         match error.code() {
-            // `TakeOver` creates the node too, after deleting another owner's. An unknown location
-            // is excluded, because there is no path to check for the change.
             Some(ErrorCode::NodeExists) => {
-                self.location.is_known() && matches!(step, StepKind::Create | StepKind::TakeOver)
+                // A sequential node has no path until the server has picked its number.
+                let has_path_to_check = self.location.is_known();
+                // `TakeOver` creates the node too, after deleting another owner's.
+                has_path_to_check && matches!(step, StepKind::Create | StepKind::TakeOver)
             }
             Some(ErrorCode::NoNode | ErrorCode::BadVersion) => {
                 matches!(step, StepKind::TakeOver | StepKind::Write | StepKind::Read)
@@ -132,6 +134,7 @@ impl Reconciler {
     /// Drops the watch, unless a stalled server may still apply a create whose reply was lost. That
     /// create can succeed once the other node is deleted, so the task must see the deletion.
     fn unwatch_unless_create_may_be_late(&mut self) {
+        // The tracker of the oldest lost create covers the later ones too.
         match self.spec.lost_creates.oldest_tracker() {
             Some(tracker) => tracker.clear_unless_may_be_late(&self.client, &mut self.node.watcher),
             None => self.node.watcher = None,

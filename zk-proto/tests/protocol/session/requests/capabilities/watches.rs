@@ -23,20 +23,25 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
     assert_eq!(pair.take_ops(), []);
 }
 
-/// One-shot watches need only `setWatches`, which every server supports. So the session must still
-/// replay them after newer operations were refused.
-#[test]
-fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
+/// Returns a connected session whose `whoAmI` (3.7) and `addWatch` (3.6) were refused.
+fn after_unsupported_operations() -> Pair {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // Refuse `whoAmI` (3.7), and then `addWatch` (3.6). Each refusal ends the connection.
+    // Each refusal ends the connection.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
     pair.submit(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p');
     pair.refuse_next_as_unimplemented();
     pair.reconnect();
+    pair
+}
 
-    // Move to the other server, and set a one-shot watch there.
+/// One-shot watches need only `setWatches`, which every server supports. So the session must still
+/// replay them after newer operations were refused.
+#[test]
+fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
+    let mut pair = after_unsupported_operations();
+    // Set a one-shot watch on a later connection.
     pair.reconnect();
     pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
