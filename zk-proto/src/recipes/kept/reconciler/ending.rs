@@ -1,8 +1,11 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
 //!
 //! The [`Reconciler`] is the task that has kept the node so far. It may be in the middle of a
-//! *step*, such as a create. For example, it has sent a sequential create for `/workers/w-`, and
-//! needs the reply to learn that the node to delete is `/workers/w-0000000007`.
+//! *step*, such as a create. Its [`Location`] says what to delete, here for a sequential node:
+//!
+//! * `Known`: the node at the full path, `/workers/w-0000000007`.
+//! * `InDoubt`: the create is unanswered, so only the prefix `/workers/w-` is known.
+//! * `NotCreated`: nothing.
 //!
 //! Even if there is no node now, a stalled server may still apply a create whose reply was lost.
 //! The client then deletes that node in the background.
@@ -19,8 +22,7 @@ use crate::{
 
 impl Reconciler {
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
-        // `InDoubt`: a sequential create is unanswered. Its number is needed to identify the node,
-        // unless the name has a UUID.
+        // A UUID identifies the node even without its sequence number.
         if self.location == Location::InDoubt && !self.spec.has_uuid_in_name {
             self.wait_for_sequence_number().await;
         }
@@ -52,10 +54,10 @@ impl Reconciler {
     /// Waits for the running step, if any: the create, or a search for its node after a lost reply.
     /// Without the number, the removal must search by name prefix, which may match another node.
     async fn wait_for_sequence_number(&mut self) {
-        let Phase::Stepping(step) = &mut self.phase else { return };
-        match step.await.effect {
+        let Phase::Stepping(running) = &mut self.phase else { return };
+        match running.await.effect {
             Effect::SequentialCreated { path, .. } => self.location = Location::Known(path.into()),
-            Effect::Failed { step, .. } => self.location.handle_failure(step),
+            Effect::Failed { step: kind, .. } => self.location.handle_failure(kind),
             // These cannot occur while the path is unknown.
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }

@@ -21,6 +21,7 @@ pub(super) struct Wait {
 }
 
 impl Store {
+    /// Takes an item. If none is due, waits until it is worth trying again.
     pub(super) async fn take_or_wait_cached(
         &self,
         options: &TakeOptions,
@@ -31,12 +32,13 @@ impl Store {
             Search::TimedOut => Ok(NextStep::ReturnNothing),
             Search::ListAgain => Ok(NextStep::Retry),
             Search::NoneDue(Wait { until_due, insertions }) => {
-                self.wait_until_changed_or_due(self.list_cache.wait_for_insertion(insertions), Some(until_due), limit)
-                    .await
+                let inserted = self.list_cache.wait_for_insertion(insertions);
+                self.wait_until_changed_or_due(inserted, Some(until_due), limit).await
             }
         }
     }
 
+    /// Tries the due entries until it gets an item. Does not wait for others.
     pub(super) async fn take_from_cached_list(
         &self,
         options: &TakeOptions,
@@ -59,6 +61,7 @@ impl Store {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
+                // Another consumer may have got this item too.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}

@@ -61,8 +61,7 @@ impl<T, W: Clone> Session<T, W> {
             self.bundling.note_lost_bundle();
             let remaining_count = usize::from(first.requests_in_frame) - 1;
             // Always true for a trial, because later requests wait for its reply.
-            let is_last_in_flight = ready.in_flight.len() == remaining_count;
-            if is_last_in_flight {
+            if self.can_resend_in_order(remaining_count) {
                 self.requeue_singly(first, remaining_count);
                 return Ok(());
             }
@@ -88,8 +87,7 @@ impl<T, W: Clone> Session<T, W> {
             if is_malformed {
                 let Phase::Ready(ready) = &mut self.phase else { break };
                 ready.bundles_reads = false;
-                let is_last_in_flight = ready.in_flight.len() == remaining_count;
-                if is_last_in_flight {
+                if self.can_resend_in_order(remaining_count) {
                     self.requeue_singly(read, remaining_count);
                     break;
                 }
@@ -127,6 +125,11 @@ impl<T, W: Clone> Session<T, W> {
             self.report_too_large(read.detach_caller(), bytes);
         }
         self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)
+    }
+
+    /// Returns whether only the bundle's remaining reads are in flight.
+    fn can_resend_in_order(&self, remaining_count: usize) -> bool {
+        matches!(&self.phase, Phase::Ready(ready) if ready.in_flight.len() == remaining_count)
     }
 
     /// Puts a read and the next `remaining_count` reads in flight back into the send queue, to be
