@@ -10,8 +10,8 @@ use crate::session::late_writes::{Stall, WriteMark};
 const LOST_BATCH_COOLDOWN: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// Returns `(frame_bytes, id_bytes)`: the maximum size of a request, and an estimate of what
-    /// the session's authenticated ids add to an ACL.
+    /// Returns `(frame_bytes, id_bytes)`: the maximum size of a request, and an estimate of how
+    /// much an ACL grows when the server replaces an `auth` entry with the session's identities.
     pub(crate) fn write_sizes(&self) -> (usize, usize) {
         self.session_ref.shared.lock().session.write_sizes()
     }
@@ -52,11 +52,10 @@ impl Client {
         self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), czxid)
     }
 
-    /// Deletes a *receipt* ahead of the send queue, so that receipts do not pile up. A receipt is
-    /// an ephemeral node that a transaction creates to prove that it was applied.
+    /// If the session's ephemeral nodes pile up, deletes a *receipt* ahead of the queued requests.
+    /// A receipt is an ephemeral node that a transaction creates to prove that it was applied.
     ///
-    /// The recipe must still send its own delete, because this one is sent only if the session has
-    /// many ephemeral nodes, and is never resent.
+    /// The recipe must still send its own delete: this one may be skipped, and is never resent.
     pub(crate) fn delete_receipt_early(&self, path: &str) {
         self.session_ref.shared.with(|state, wakes| {
             if state.session.wants_early_deletes() {

@@ -43,8 +43,7 @@ impl Rotation {
         let ListChange { kept, added } = change;
         let lists = ListSizes { old: old.len(), new: self.len(), kept: kept.len() };
         let new_index = self.find(&old.servers[old_index].server);
-        let has_preferred_servers = self.preferred_count > 0;
-        let decision = if has_preferred_servers {
+        let decision = if self.preferred_count > 0 {
             // The program's preference outranks an even load, so there is no migration. A client
             // whose server was removed starts again with the preferred servers.
             let Some(new_index) = new_index else { return true };
@@ -93,10 +92,12 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // If servers were added, reset the dial count to 1. A count of 0 stays, because it means
-        // that the client is connected.
-        self.dials_since_connect =
-            if added.is_empty() { old.dials_since_connect } else { old.dials_since_connect.min(1) };
+        self.dials_since_connect = old.dials_since_connect;
+        let is_dialing = old.dials_since_connect > 0;
+        if is_dialing && !added.is_empty() {
+            // Restart the count at 1, because `next` takes 0 to mean that the client was connected.
+            self.dials_since_connect = 1;
+        }
         ListChange { kept, added }
     }
 }

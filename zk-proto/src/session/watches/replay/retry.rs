@@ -1,8 +1,10 @@
 //! Handles a `setWatches` that the server has throttled, or not answered before a disconnect.
 //!
-//! After a reconnect, the session *replays* its watches in `setWatches` frames. It resends a
-//! throttled frame unchanged, and pauses all other requests until then. But requests already in
-//! flight are answered while the frame's watches are not set. Two anomalies are thus unavoidable:
+//! After a reconnect, the session *replays* its watches in `setWatches` frames. At other times, it
+//! uses such a frame to add a single one-shot watch that the server lacks.
+//!
+//! The session resends a throttled frame unchanged, and pauses all other requests until then. But
+//! requests already in flight are answered while the frame's watches are not set. So:
 //!
 //! * A reply can show a change before the event for that change arrives.
 //! * Suppose such a request reads and watches `/a`, and the frame also names `/a`. The frame asks
@@ -30,16 +32,14 @@ use crate::{
 pub(in crate::session::watches) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T, W: Clone> Session<T, W> {
-    /// Stores a throttled `setWatches` for a resend. It is either part of the replay, or sets a
-    /// single one-shot watch.
+    /// Stores a throttled `setWatches` for a resend, and starts or extends the back-off.
     #[cold]
     pub(in crate::session) fn handle_throttled_set_watches(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        let is_part_of_replay = matches!(internal, Internal::SetWatches { .. });
-        let was_replay_already_throttled = throttled.has_replay_frame();
+        let is_first_replay_frame = matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame();
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, purpose: internal, frame: entry.owned_chunks().into() });
         // Send only pings until the back-off is over and all requests in flight are answered. Those
@@ -47,7 +47,7 @@ impl<T, W: Clone> Session<T, W> {
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
         // Emit `Resync` once per back-off. A request for a single one-shot watch needs none.
-        if is_part_of_replay && !was_replay_already_throttled {
+        if is_first_replay_frame {
             self.start_resync_events();
         }
     }
@@ -90,7 +90,7 @@ impl<T> Ready<T> {
             Internal::SetWatches { .. } => Some(self.replay_zxid),
             Internal::SetMissingWatch { since } => Some(since),
             // No other request sets a watch that must be replayed. The session's own child watches
-            // (`child_tracking`) end with the connection.
+            // (`SetTrackerWatch`) end with the connection.
             _ => None,
         }
     }

@@ -60,14 +60,15 @@ impl CreateOutcome {
 /// Whether a worker reads the entry before, with or after its claim.
 ///
 /// A queue can limit how often an item is delivered. The worker then [*counts*](count) each claim:
-/// it writes the entry's data back unchanged, which raises the entry's version by one.
+/// it writes the entry's data back unchanged, which raises the entry's version by one. So it can
+/// count only after it has read the entry.
 #[derive(Debug)]
 pub(super) enum Strategy {
     /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
     /// the claim fails. Leaves the entry's version unchanged.
     PipelineRead,
-    /// For an entry that many workers claim at once. Only the winner reads it, and can then count
-    /// its claim with [`ClaimTarget::count_won_claim`].
+    /// Reads only after a successful claim, for an entry that many workers want. The winner can
+    /// then count its claim with [`ClaimTarget::count_won_claim`].
     ReadAfterWinning,
     /// The caller has already read the entry, so the transaction can count the claim.
     ReadFirstAndCount(Box<Item>),
@@ -150,7 +151,7 @@ impl<'a> ClaimTarget<'a> {
     }
 
     /// Makes one attempt to create the claim. Returns `None` if the claim was created, but no reply
-    /// shows its `czxid`. `guard.create` then searches for the claim.
+    /// shows its `czxid`, as can happen before ZooKeeper 3.9. `guard.create` then searches for it.
     async fn try_create(&self) -> Result<Option<CreateOutcome>, Error> {
         // `read_back` sends the reads that the strategy needs, if any, behind the transaction.
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
