@@ -18,9 +18,9 @@ pub(super) struct DriverSleep {
     /// `Some` while the driver sleeps. While awake, the driver keeps the waker itself, as
     /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
-    /// Whether a caller has changed the state since the last `try_park_driver`. The two flags below
-    /// are not enough: a driver that always omits one of the checks would never clear that flag,
-    /// and so could never sleep.
+    /// Whether a caller has changed the state since the last `try_park_driver`. The flags below
+    /// count only while this is set. Otherwise a custom event loop that never calls `links_match`,
+    /// for example, could never sleep.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,

@@ -50,7 +50,8 @@ impl<'a> UnpublishedDraft<'a> {
     /// Returns the draft if a change of the pointer explains the conflict. Otherwise the draft
     /// itself was the cause, for example because another client has deleted it.
     fn reuse(self, pointer: PointerState) -> Option<Draft<'a>> {
-        (pointer != PointerState::Known(self.prior_pointer)).then_some(self.draft)
+        let has_pointer_changed = pointer != PointerState::Known(self.prior_pointer);
+        has_pointer_changed.then_some(self.draft)
     }
 }
 
@@ -69,7 +70,7 @@ impl Store {
                 PointerCheck::AsExpected(pointer) => pointer,
                 PointerCheck::Failed(reason) => return Ok(Outcome::NotApplied(reason)),
             };
-            let reused_draft = unpublished.take().and_then(|draft| draft.reuse(pointer));
+            let reused_draft = unpublished.take().and_then(|unpublished| unpublished.reuse(pointer));
             let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
@@ -87,9 +88,9 @@ impl Store {
                     self.publish_in_one_transaction(&retries, prior_pointer, &release).await?
                 }
                 PointerState::Known(prior_pointer) => {
-                    let attempt = self.publish_as_draft(&retries, prior_pointer, &release, reused_draft).await?;
-                    unpublished = attempt.unpublished.map(|draft| UnpublishedDraft { draft, prior_pointer });
-                    attempt.result
+                    let tried = self.publish_as_draft(&retries, prior_pointer, &release, reused_draft).await?;
+                    unpublished = tried.unpublished.map(|draft| UnpublishedDraft { draft, prior_pointer });
+                    tried.result
                 }
             };
             if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
@@ -150,8 +151,8 @@ impl Store {
         let switch = Switch { prior_pointer, name, release_write: ReleaseWrite::Publish, required_session: None };
         let attempt = self.apply_switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // To limit the servers' heap use (see above), follow a large transaction with tiny
-            // ones that change nothing.
+            // If the transaction was large, this may send tiny ones that change nothing. They keep
+            // a server's last 500 transactions small on average.
             let applied_transactions = 1;
             WriteBudget::new(&self.client).send_padding_transactions(&ops, applied_transactions);
         }

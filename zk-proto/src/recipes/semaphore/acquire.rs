@@ -5,15 +5,15 @@
 //! 3. It counts all lease nodes. If there are more than the maximum, it waits for releases.
 //! 4. It releases the internal lock.
 //!
-//! With kazoo's layout, the caller waits for room before step 2 instead, and deletes its nodes
-//! again if step 3 finds too many.
+//! That is Curator's algorithm. With [`SemaphoreLayout::Kazoo`], the caller waits for room before
+//! step 2 instead, and deletes its nodes again if step 3 finds too many.
 //!
 //! The caller keeps the lock while it waits, so only one waiter watches the leases. That also
 //! prevents a deadlock: with a maximum of 4, two callers that want 3 leases each could otherwise
 //! take 2 each, and wait for each other.
 //!
 //! If the maximum is stored in a node, it can change. A call for 5 leases under a maximum of 3
-//! waits for that before step 1, because holding the lock would block calls for fewer leases.
+//! waits for a higher maximum before step 1, because holding the lock would block smaller calls.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
 //! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
@@ -21,7 +21,8 @@
 //!
 //! A *try* is a call that does not wait (`WhenBusy::Return`). Of two concurrent tries, one could
 //! find the lock taken and fail, although leases are free. So a try for one lease skips the lock if
-//! it can: it creates its node, and succeeds if the older nodes leave room.
+//! it can: it creates its node, and succeeds if the older nodes leave room. A [`HolderLimit`]
+//! decides that by sequence numbers, so only Curator's layout has one.
 
 use super::{
     Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
@@ -43,7 +44,7 @@ use crate::{
     },
 };
 
-/// How often a call restarts after [`Attempt::Interrupted`] in one session, before it fails.
+/// How often an interrupted call restarts in one session, before it fails with `NoNode`.
 const MAX_RESTARTS: usize = 16;
 
 /// Lease nodes, and the maximum under which they were granted.
@@ -139,12 +140,11 @@ impl Semaphore {
         if !self.snapshot(session).await?.has_room(count) {
             return Ok(Some(Attempt::Busy));
         }
-        let holder_limit = match self.max {
-            // `None` for kazoo's layout, which has no sequence numbers to show the older nodes.
-            Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
-            Maximum::Fixed(_) | Maximum::Node(_) => None,
-        };
-        let Some(limit) = holder_limit else { return Ok(None) };
+        if count != 1 {
+            return Ok(None);
+        }
+        let Maximum::Fixed(max) = self.max else { return Ok(None) };
+        let Some(limit) = self.layout.holder_limit(max) else { return Ok(None) };
         self.try_one_lease(session, limit).await.map(Some)
     }
 
@@ -180,9 +180,9 @@ impl Semaphore {
                     watcher.changed().await.map_err(|_| Error::SessionChanged)?;
                     return Ok(true);
                 }
+                Ok(_) => return Ok(false),
                 Err(SemaphoreError::Client(error)) => error,
                 Err(error) => return Err(error),
-                Ok(_) => return Ok(false),
             };
             wait_if_retryable_in_session(client, error).await?;
         }
