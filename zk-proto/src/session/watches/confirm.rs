@@ -1,9 +1,9 @@
 //! Records a watch as set when its request has succeeded.
 //!
 //! Before 3.9, a server has two watch tables, data and child. A persistent or recursive watch is in
-//! both. Each table keeps one watch per path, the last one set (ZOOKEEPER-4466). So the session
-//! avoids setting a watch whose events an existing one can supply. The new watch is then *carried*,
-//! and the existing one is its *carrier*:
+//! both. Each table keeps one watch per path, so a new watch replaces the old (ZOOKEEPER-4466). To
+//! avoid that, the session lets an existing watch supply the events of a new one where it can. The
+//! new watch is then *carried*, and the existing one is its *carrier*:
 //!
 //! * If `/a` has a persistent watch, a `getData /a` is sent without its watch flag.
 //! * If `/a` has a recursive watch, a new persistent watch on `/a` is requested as recursive.
@@ -43,6 +43,7 @@ impl<W: Clone> Registry<W> {
         let &Watch { path, carried, stage, .. } = pending;
         // The server sets a watch even if its caller has abandoned it before the reply.
         let is_wanted = stage != Stage::Abandoned;
+        // Recursive, if this is a carried persistent watch.
         let requested_kind = pending.requested_kind();
         self.change(id, path, |watch| {
             watch.kind = kind;
@@ -53,16 +54,8 @@ impl<W: Clone> Registry<W> {
 
         let missing = if kind.is_persistent() {
             self.confirm_add_watch(path, requested_kind, is_wanted, last_zxid)
-        } else if !carried {
-            // The usual case: the read has set its own watch.
-            self.paths.get_mut(path).on_server.insert(List::of(kind));
-            None
-        } else if is_wanted && !self.has_carrier(path, kind) {
-            self.change(id, path, |watch| watch.carried = false);
-            Some(self.schedule_missing_watch(path, kind))
         } else {
-            // Still carried, or no longer wanted.
-            None
+            self.confirm_read(id, path, kind, carried, is_wanted)
         };
 
         if is_wanted {
@@ -71,6 +64,27 @@ impl<W: Clone> Registry<W> {
         // Forget the abandoned watch. `release_unused` leaves it on the server if others need it.
         self.remove(id, path);
         FollowUp { unused: self.release_unused(path), missing }
+    }
+
+    /// Records the watch of a read. Returns it if it must still be set, as its carrier is gone.
+    fn confirm_read(
+        &mut self,
+        id: WatchId,
+        path: PathKey,
+        kind: WatchKind,
+        carried: bool,
+        is_wanted: bool,
+    ) -> Option<MissingWatch> {
+        if !carried {
+            // The usual case: the read has set its own watch.
+            self.mark_on_server(path, kind);
+            return None;
+        }
+        if !is_wanted || self.has_carrier(path, kind) {
+            return None;
+        }
+        self.change(id, path, |watch| watch.carried = false);
+        Some(self.schedule_missing_watch(path, kind))
     }
 
     /// Records that an `addWatch` has set a watch of `requested_kind` on the server. If that has
@@ -82,7 +96,7 @@ impl<W: Clone> Registry<W> {
         is_wanted: bool,
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
-        self.paths.get_mut(path).on_server.insert(List::of(requested_kind));
+        self.mark_on_server(path, requested_kind);
         // An earlier server may have refused persistent watches, but this one supports them.
         self.persistent_unsupported = false;
         // Before 3.9, the new watch has replaced the path's other watches on the server. So it must
@@ -93,9 +107,13 @@ impl<W: Clone> Registry<W> {
         missing
     }
 
+    fn mark_on_server(&mut self, path: PathKey, kind: WatchKind) {
+        self.paths.get_mut(path).on_server.insert(List::of(kind));
+    }
+
     /// Returns the watch for `FollowUp::missing`, and already counts it as set.
     fn schedule_missing_watch(&mut self, path: PathKey, kind: WatchKind) -> MissingWatch {
-        self.paths.get_mut(path).on_server.insert(List::of(kind));
+        self.mark_on_server(path, kind);
         (Arc::from(self.paths.text(path)), kind)
     }
 
@@ -109,6 +127,7 @@ impl<W: Clone> Registry<W> {
             kind => watch.carried || can_carry(KindSet::of(carrier), kind),
         };
         self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, is_now_carried);
+
         let is_confirmed_child = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Confirmed;
         let lacks_child_watch = replaces_child_watch && self.has_watch(path, is_confirmed_child);
         lacks_child_watch.then(|| self.schedule_missing_watch(path, WatchKind::Child))

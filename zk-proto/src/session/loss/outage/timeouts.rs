@@ -1,7 +1,7 @@
 //! Diagnoses an outage in which dials got no answer.
 //!
-//! An outage begins with a lost connection. Its cause depends on the stage in which the following
-//! dials timed out, which their [`Obstacle`] records:
+//! An outage begins with a lost connection, `lost_link`. Its cause depends on the stage in which
+//! the following dials timed out, which their [`Obstacle`] records:
 //!
 //! * `Unreachable`: the TCP connect. The network is the likely cause.
 //! * `Slow`: any other stage, such as the name lookup. A slow handshake points to a hung server.
@@ -20,17 +20,21 @@ use crate::{
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // TCP connects to a hung server also time out, once its accept queue is full. Two signs
-        // identify such a server: its host has acknowledged all bytes, and a handshake timed out.
-        let is_server_hung =
-            self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake));
         // Both times can be zero, because dials fail at once if there is no route to the host.
         let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
-        if self.any_failed_with(Obstacle::Unreachable) && is_mostly_unreachable && !is_server_hung {
-            let is_certain = self.dials_prove_network_loss() || self.lost_packets_prove_network_loss();
-            return Some(Verdict { cause: LossCause::NetworkLost, is_certain });
+        if !self.any_failed_with(Obstacle::Unreachable) || !is_mostly_unreachable {
+            return None;
         }
-        None
+        // TCP connects to a hung server also time out, once its accept queue is full.
+        if self.is_server_hung() {
+            return None;
+        }
+        let is_certain = self.dials_prove_network_loss() || self.lost_packets_prove_network_loss();
+        Some(Verdict { cause: LossCause::NetworkLost, is_certain })
+    }
+
+    fn is_server_hung(&self) -> bool {
+        self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake))
     }
 
     /// Returns whether dials found every server unreachable. That proves nothing if there is only
@@ -40,13 +44,14 @@ impl Outage<'_> {
         are_all_unreachable && self.lost_link.server_count > 1 && !self.lost_link.is_acked_but_unanswered
     }
 
-    /// Returns whether TCP failed to deliver bytes on the connection whose loss began the outage,
-    /// and dials found all other servers unreachable. Again, a single server proves nothing.
+    /// Returns whether TCP failed to deliver bytes on the lost connection, and dials found all
+    /// other servers unreachable. Again, a single server proves nothing.
     fn lost_packets_prove_network_loss(&self) -> bool {
         // Servers may be slow for a moment when the network works again. So tolerate slow dials, as
         // long as the unreachable time clearly dominates.
         const MIN_UNREACHABLE_TO_SLOW_RATIO: u32 = 4;
         let is_slow_time_minor = self.slow_time() * MIN_UNREACHABLE_TO_SLOW_RATIO <= self.unreachable_time();
+
         let proven = self.failed_with(Obstacle::Unreachable).filter(|failure| failure.is_proven);
         let unreachable_servers = count_distinct(proven.map(|failure| failure.server).chain([&self.lost_link.server]));
         let are_all_unreachable = unreachable_servers >= self.lost_link.server_count;
@@ -57,26 +62,25 @@ impl Outage<'_> {
     /// is the last diagnosis to be tried, so it also handles an outage without slow dials.
     pub(super) fn blame_slow_stage(&self, until: Instant) -> Verdict {
         let lost_link = self.lost_link;
-        // Whether the lost connection timed out, as opposed to being closed.
-        let began_with_silence = !self.initial_silence.is_zero();
+        let has_link_timed_out = !self.initial_silence.is_zero();
         let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
         let slowest = slow.max_by_key(|failure| failure.total_time);
         let Some(&FailedDials { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
             // No dial was slow, so the only timeout left to blame is that of the lost connection.
             // It does not explain why dials failed too, so the verdict is uncertain.
-            let cause = if began_with_silence { self.blame_lost_connection().cause } else { LossCause::Unclear };
+            let cause = if has_link_timed_out { self.blame_lost_connection().cause } else { LossCause::Unclear };
             return Verdict::likely(cause);
         };
-        let is_same_server = server.same_place(&lost_link.server);
-        let cause = if stage != Stage::Handshake {
-            LossCause::StepTooSlow { stage, waited: total_time }
-        } else if began_with_silence || is_same_server {
+
+        let cause = match stage {
             // Blame the server of the lost connection, even if the slowest handshake was with
             // another one: if the silent server is the leader, its followers cannot answer either.
-            let silent_time = until.saturating_since(lost_link.last_heard);
-            LossCause::ServerSilent { server: lost_link.server.clone(), silent: silent_time }
-        } else {
-            LossCause::ServerSilent { server: server.clone(), silent: total_time }
+            Stage::Handshake if has_link_timed_out || server.same_place(&lost_link.server) => {
+                let silent = until.saturating_since(lost_link.last_heard);
+                LossCause::ServerSilent { server: lost_link.server.clone(), silent }
+            }
+            Stage::Handshake => LossCause::ServerSilent { server: server.clone(), silent: total_time },
+            _ => LossCause::StepTooSlow { stage, waited: total_time },
         };
         Verdict { cause, is_certain: self.all_failures_prove(Obstacle::Slow(stage)) }
     }

@@ -5,9 +5,9 @@
 //!
 //! Suppose that worker A has claimed an item. Worker B may get it only once that claim is gone, for
 //! example because A's session has expired, or a simulated operator has deleted the claim. After A
-//! has acknowledged the item, B must not get it, except in the two races that
-//! `check_not_acked_before` describes.
+//! has acknowledged the item, B must not get it, except in two known races.
 //!
+//! All processes record their puts, acknowledgements and operator deletes in one `ledger`.
 //! `fail` and `ensure` report violations. `count` only records that a run has reached a case.
 
 use zk_proto::{
@@ -20,9 +20,6 @@ use crate::sim::recipes::counter;
 use crate::sim::recipes::queues::{SEQUENCE_DIGITS, item_text};
 use crate::sim::recipes::script::Worker;
 
-// `self.shared` is common to all simulated processes. Its `ledger` records their puts,
-// acknowledgements and operator deletes. `QueuePaths` names the parents of a queue's entries and
-// claims.
 impl Worker<WorkScript> {
     /// Checks that a take has not skipped an older, unclaimed item of the same priority.
     /// `zxid_before_take` is the last zxid that the client had seen when the take began.
@@ -56,8 +53,7 @@ impl Worker<WorkScript> {
                 let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
                 // The test also creates children that are not items, which the queue must ignore.
                 let holds_item = ledger.items.contains_key(&item_text(oracle.data(entry)));
-                // `states` lists a node's states between two zxids, with `None` where it was
-                // absent.
+                // A state is `None` where the node was absent.
                 let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
                 let never_claimed = oracle.states(&paths.claim(entry), zxid, oracle.last()).iter().all(Option::is_none);
                 if holds_item && always_existed && never_claimed {
@@ -71,7 +67,6 @@ impl Worker<WorkScript> {
     /// Records a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
-        // `claim()` is the path of the claim, and `session()` the session that created it.
         self.count_if(self.was_claimed_in_batch(delivery.claim()), "claimed with a marker");
         // The worker's session may have ended unnoticed. The worker's claim is then gone, so
         // another worker may rightly hold or have finished the item.
@@ -96,21 +91,31 @@ impl Worker<WorkScript> {
         let ledger = self.shared.ledger.borrow();
         let entry = delivery.item().path();
         let is_acked = ledger.acked.contains(&(entry.to_owned(), delivery.item().id()));
-
-        // With a delivery limit (`divert_after`), the queue counts how often an item is claimed.
-        // The worker rewrites the entry whenever it claims it, so the entry's version is the count.
-        let counts_claims = delivery.count().is_some();
-        // Race 1: an operator deletes worker A's claim, and worker B claims the item. A has not
-        // noticed, and acknowledges it. If claims are counted, this cannot happen: B has raised the
-        // entry's version, so A's delete fails.
-        let former_holder_can_ack = !counts_claims && ledger.operator_deletes.contains(delivery.claim());
-        // Race 2, a documented limit of `divert_after`: a worker reads an entry. The queue is then
-        // deleted and recreated, and a new entry gets the same name and version. The worker claims
-        // the new entry, but delivers the old item.
-        let is_new_entry = counts_claims && self.committed_czxid(entry).is_some_and(|id| id != delivery.item().id());
-        if is_acked && !former_holder_can_ack && !is_new_entry {
+        let has_delivery_limit = delivery.count().is_some();
+        let is_known_race = if has_delivery_limit {
+            self.was_entry_replaced(delivery.item())
+        } else {
+            self.could_former_holder_ack(delivery)
+        };
+        if is_acked && !is_known_race {
             self.fail("delivered again", format!("{entry} was delivered after it had been acknowledged"));
         }
+    }
+
+    /// Detects the documented race of a queue with a delivery limit (`divert_after`).
+    ///
+    /// A worker reads an entry. The queue is then deleted and recreated, and a new entry gets the
+    /// same name and version. The worker claims the new entry, but delivers the old item.
+    fn was_entry_replaced(&self, item: &Item) -> bool {
+        self.committed_czxid(item.path()).is_some_and(|czxid| czxid != item.id())
+    }
+
+    /// Detects the race of a queue without a delivery limit.
+    ///
+    /// An operator deletes worker A's claim, and worker B claims the item. A has not noticed, and
+    /// acknowledges it. With a limit, each claim raises the entry's version, so A's delete fails.
+    fn could_former_holder_ack(&self, delivery: &Delivery) -> bool {
+        self.shared.ledger.borrow().operator_deletes.contains(delivery.claim())
     }
 
     /// Checks that no other live worker holds the entry, unless an operator has deleted its claim.
