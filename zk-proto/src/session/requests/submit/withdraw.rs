@@ -1,4 +1,8 @@
 //! Withdraws requests and watches that their callers no longer want.
+//!
+//! An unsent request usually just leaves the send queue. But if it sets a persistent watch on `/a`,
+//! a later one-shot watch on `/a` shares its events, and is not set on the server. The request then
+//! stays queued, and is only *detached*: its caller gets the tag back, and no reply.
 
 use crate::{
     code::OpCode,
@@ -19,34 +23,40 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns `None` if it is too late. The event of the request then still follows, but the
     /// request is not [sent again](crate::session::SubmitOptions::resend), unless it is a `sync`.
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
-        let can_withdraw = match self.send_queue.get_mut(request) {
-            Some(entry) => {
-                // A request that awaits a resend may have been applied already.
-                let is_queued_for_resend = entry.sent.is_some();
-                let is_internal = matches!(entry.owner, Owner::Session(_));
-                !is_queued_for_resend && !is_internal
-            }
-            // The request is in flight or finished.
-            None => false,
-        };
+        let can_withdraw = self.send_queue.get_mut(request).is_some_and(|entry| {
+            // A request that awaits a resend may have been applied already.
+            let is_queued_for_resend = entry.sent.is_some();
+            let is_internal = matches!(entry.owner, Owner::Session(_));
+            !is_queued_for_resend && !is_internal
+        });
         if !can_withdraw {
             self.stop_resending(request);
             return None;
         }
         let removed = self.dequeue_or_detach(request)?;
         self.release_deadline(removed.has_timeout);
-        // The caller already has the tag if the request was withdrawn or timed out earlier, but had
-        // to stay queued: see `dequeue_or_detach`.
+        // There is no tag if an earlier withdrawal or timeout has detached the request.
         let tag = removed.tag?;
         self.stats.withdrawn(removed.op);
         Some(tag)
+    }
+
+    /// Gives up a watch, whether or not its request was answered, and removes it from the server
+    /// unless another watcher uses it.
+    ///
+    /// Returns `None` if the watch no longer exists. Events of the watch may already be in the
+    /// queue.
+    pub fn unwatch(&mut self, watch: WatchId) -> Option<W> {
+        let (handle, removal) = self.watches.get_or_create().give_up(watch)?;
+        self.remove_from_server(removal);
+        Some(handle)
     }
 
     /// Ensures that a request is not resent, because its caller no longer waits for the reply. If
     /// the request is already queued to be resent, it fails with `Lost`.
     ///
     /// Has no effect on a `sync`, which later reads rely on, or on a request without a caller: one
-    /// that is internal or [detached](Self::dequeue_or_detach).
+    /// that is internal or detached.
     pub(crate) fn stop_resending(&mut self, request: RequestId) {
         let queued = self.send_queue.get_mut(request);
         let is_queued_for_resend = queued.as_ref().is_some_and(|entry| entry.sent.is_some());
@@ -71,34 +81,22 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Gives up a watch, whether or not its request was answered, and removes it from the server
-    /// unless another watcher uses it.
-    ///
-    /// Returns `None` if the watch no longer exists. Events of the watch may already be in the
-    /// queue.
-    pub fn unwatch(&mut self, watch: WatchId) -> Option<W> {
-        let (handle, removal) = self.watches.get_or_create().give_up(watch)?;
-        self.remove_from_server(removal);
-        Some(handle)
-    }
-
-    /// Removes a waiting request from the send queue, and its watch. Follow this with
+    /// Dequeues a request, or detaches it if other watches depend on its watch. Follow this with
     /// `release_deadline`, to cancel the request's timeout.
-    ///
-    /// Other watches may depend on that watch: if it is a persistent watch on `/a`, a later
-    /// one-shot watch on `/a` shares its events and is not set on the server. The request then
-    /// stays queued, and is only detached from its caller.
     pub(in crate::session) fn dequeue_or_detach(&mut self, request: RequestId) -> Option<Removed<T>> {
         let entry = self.send_queue.get_mut(request)?;
         let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
-        if let Some(watch) = needed_watch {
-            let has_timeout = core::mem::take(&mut entry.has_timeout);
-            let sent = entry.sent.is_some();
-            let removed = Removed { op: entry.op, tag: entry.detach_caller().tag, watch: None, has_timeout, sent };
-            // The server will still set the watch, so `give_up` keeps its record until the reply.
-            self.watches.get_or_create().give_up(watch);
-            return Some(removed);
-        }
+        let Some(watch) = needed_watch else { return self.dequeue_with_watch(request) };
+
+        let has_timeout = core::mem::take(&mut entry.has_timeout);
+        let tag = entry.detach_caller().tag;
+        let detached = Removed { op: entry.op, tag, watch: None, has_timeout, sent: entry.sent.is_some() };
+        // The server will still set the watch, so `give_up` keeps its record until the reply.
+        self.watches.get_or_create().give_up(watch);
+        Some(detached)
+    }
+
+    fn dequeue_with_watch(&mut self, request: RequestId) -> Option<Removed<T>> {
         let removed = self.send_queue.remove(request)?;
         // The server will never set this watch, so `cancel` drops its record at once. If the server
         // has an earlier watch on the same path that no caller needs now, remove that one too.

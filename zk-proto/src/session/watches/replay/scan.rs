@@ -8,6 +8,8 @@
 //! (ZOOKEEPER-4466). It sets the recursive watches of a frame last and in both tables, which would
 //! replace the child watch. So the child watch is postponed to a second round. The recursive watch
 //! survives that, because it needs only its entry in the data table.
+//!
+//! A *carried* watch gets its events through a persistent or recursive one, its *carrier*.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -51,6 +53,15 @@ impl ReplayCursor {
         self.path_index = path_index;
         self.kinds_done = 0;
     }
+
+    /// Returns the kinds that remain for the first round.
+    fn postpone_conflicting_child_watch(&mut self, mut kinds: KindSet) -> KindSet {
+        if kinds.contains(WatchKind::PersistentRecursive) && kinds.contains(WatchKind::Child) {
+            self.round = Round::FirstOfTwo;
+            kinds.remove(WatchKind::Child);
+        }
+        kinds
+    }
 }
 
 impl<W: Clone> Registry<W> {
@@ -73,12 +84,11 @@ impl<W: Clone> Registry<W> {
     /// Returns `None` at the end of the round.
     fn fill_frame(&mut self, cursor: &mut ReplayCursor, since: Zxid, limit_bytes: usize) -> Option<ReplayFrame> {
         let mut frame = FrameBuilder::new(limit_bytes);
-        // `next` skips free slots, and returns the index that follows the path it has found.
         while let Some((path, next_index)) = self.paths.next(cursor.path_index) {
-            let index = next_index - 1;
-            if index != cursor.path_index {
-                // There is no path at the cursor. Start this later path at its first kind.
-                cursor.move_to(index);
+            let found_index = next_index - 1;
+            let has_skipped_free_slots = found_index != cursor.path_index;
+            if has_skipped_free_slots {
+                cursor.move_to(found_index);
             }
             let kinds = self.prepare_path(path, cursor);
             for kind in WatchKind::ALL.into_iter().skip(cursor.kinds_done).filter(|kind| kinds.contains(*kind)) {
@@ -100,36 +110,31 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns the kinds to send now, and updates the `carried` flags of the path's watches.
-    /// Schedules a second round if it postpones a child watch.
     fn prepare_path(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
         if cursor.only_shared_paths && !self.is_shared(path) {
             return KindSet::EMPTY;
         }
-        let mut kinds = self.needed_kinds(path);
-        // A *carried* watch gets its events through a persistent or recursive one, its *carrier*.
-        self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(kinds, watch.kind));
+        let needed = self.needed_kinds(path);
+        self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(needed, watch.kind));
+        match cursor.round {
+            Round::First | Round::FirstOfTwo => cursor.postpone_conflicting_child_watch(needed),
+            Round::Second => self.second_round_kinds(path, needed),
+        }
+    }
 
-        let has_recursive = kinds.contains(WatchKind::PersistentRecursive);
-        if cursor.round == Round::Second {
-            // Send the child watch if the server lacks it, or if the first round's recursive watch
-            // may have replaced it there.
-            let is_on_server = self.paths.get(path).on_server.contains(List::Child);
-            let needs_child_watch = kinds.contains(WatchKind::Child) && (!is_on_server || has_recursive);
-            return if needs_child_watch { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY };
-        }
-        if has_recursive && kinds.contains(WatchKind::Child) {
-            cursor.round = Round::FirstOfTwo;
-            kinds.remove(WatchKind::Child);
-        }
-        kinds
+    /// Returns only the child watch, if the path needs one and the server may lack it.
+    fn second_round_kinds(&self, path: PathKey, needed: KindSet) -> KindSet {
+        let is_missing = !self.paths.get(path).on_server.contains(List::Child);
+        let may_be_replaced = needed.contains(WatchKind::PersistentRecursive);
+        let should_send = needed.contains(WatchKind::Child) && (is_missing || may_be_replaced);
+        if should_send { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY }
     }
 
     /// Returns whether the path belongs in several of the server's watch lists (data, child,
     /// persistent, recursive), including one of the last two.
     fn is_shared(&self, path: PathKey) -> bool {
-        let on_server = self.paths.get(path).on_server;
-        let lists =
-            self.one_watch_per_kind_and_state(path).fold(on_server, |lists, watch| lists.with(List::of(watch.kind)));
+        let watches = self.one_watch_per_kind_and_state(path);
+        let lists = watches.fold(self.paths.get(path).on_server, |lists, watch| lists.with(List::of(watch.kind)));
         lists.overlaps(PERSISTENT_LISTS) && lists.len() > 1
     }
 
