@@ -34,7 +34,6 @@ use super::{Factory, Mechanism, SaslFailure, Step};
 use crate::Server;
 
 pub use directives::{Directives, Malformed, quote};
-use proof::encode as encode_for_hash;
 pub use proof::{Proof, encode, hex};
 
 /// How often the server's nonce was used, which is part of every hash.
@@ -98,6 +97,61 @@ impl Factory for DigestMd5 {
 /// Why an exchange failed.
 type Reason = Cow<'static, str>;
 
+/// The fields of the server's challenge that are used.
+struct Challenge {
+    realms: Vec<Vec<u8>>,
+    nonce: Vec<u8>,
+    /// Whether text is sent as UTF-8 instead of Latin-1. Either way, RFC 2831 hashes it as Latin-1
+    /// whenever that is possible.
+    is_utf8: bool,
+}
+
+impl Challenge {
+    fn parse(token: &[u8]) -> Result<Self, Reason> {
+        let directives = Directives::parse(token).map_err(|error| format!("the challenge is malformed: {error}"))?;
+        let once = |name| match directives.once(name) {
+            Ok(value) => Ok(value),
+            Err(Malformed) => Err(format!("the challenge has more than one {name}")),
+        };
+        let nonce = once("nonce")?.filter(|nonce| !nonce.is_empty()).ok_or("the challenge has no nonce")?;
+        match once("algorithm")? {
+            Some(b"md5-sess") => {}
+            Some(_) => return Err("the server requires an algorithm other than md5-sess".into()),
+            None => return Err("the challenge names no algorithm".into()),
+        }
+        let is_utf8 = match once("charset")? {
+            Some(charset) if charset.eq_ignore_ascii_case(b"utf-8") => true,
+            Some(_) => return Err("the server requires a charset other than utf-8".into()),
+            None => false,
+        };
+        let qop = once("qop")?.unwrap_or(b"auth");
+        if !qop.split(|byte| *byte == b',').any(|offer| offer.trim_ascii() == b"auth") {
+            return Err(
+                "the server insists on signing or encryption, which ZooKeeper's protocol has no place for".into()
+            );
+        }
+        let realms = directives.all("realm").map(<[u8]>::to_vec).collect();
+        Ok(Self { realms, nonce: nonce.to_vec(), is_utf8 })
+    }
+
+    fn encode_for_wire(&self, text: &str) -> Result<Vec<u8>, Reason> {
+        // Without UTF-8, the bytes to send are the same as the bytes to hash.
+        if self.is_utf8 { Ok(text.into()) } else { self.encode_for_hash(text) }
+    }
+
+    fn encode_for_hash(&self, text: &str) -> Result<Vec<u8>, Reason> {
+        encode(text, self.is_utf8)
+            .ok_or_else(|| "user or password is outside of Latin-1, and the server does not do UTF-8".into())
+    }
+
+    fn recode_for_hash(&self, wire_text: &[u8]) -> Vec<u8> {
+        match core::str::from_utf8(wire_text) {
+            Ok(text) if self.is_utf8 => encode(text, self.is_utf8).unwrap_or_else(|| text.into()),
+            Ok(_) | Err(_) => wire_text.into(),
+        }
+    }
+}
+
 /// One login on one connection.
 struct Exchange {
     login: DigestMd5,
@@ -141,7 +195,7 @@ impl Exchange {
             return self.build_response(&challenge, first_offered);
         };
         // `challenge.realms` are in the wire encoding.
-        let realm = encode_for_wire(configured_realm, challenge.is_utf8)?;
+        let realm = challenge.encode_for_wire(configured_realm)?;
         let accepts_any_realm = challenge.realms.is_empty();
         if !accepts_any_realm && !challenge.realms.contains(&realm) {
             return Err("the server does not offer the realm that was configured".into());
@@ -155,9 +209,9 @@ impl Exchange {
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
         let proof = Proof {
-            user: &encode_for_hash(&login.user, challenge.is_utf8).ok_or(NOT_LATIN_1)?,
-            realm: &recode_for_hash(realm.unwrap_or_default(), challenge.is_utf8),
-            password: &Zeroizing::new(encode_for_hash(&login.password, challenge.is_utf8).ok_or(NOT_LATIN_1)?),
+            user: &challenge.encode_for_hash(&login.user)?,
+            realm: &challenge.recode_for_hash(realm.unwrap_or_default()),
+            password: &Zeroizing::new(challenge.encode_for_hash(&login.password)?),
             nonce: &challenge.nonce,
             cnonce: &cnonce,
             nonce_count: NONCE_COUNT,
@@ -168,7 +222,7 @@ impl Exchange {
         if challenge.is_utf8 {
             response.extend_from_slice(b"charset=utf-8,");
         }
-        quote(&mut response, "username", &encode_for_wire(&login.user, challenge.is_utf8)?);
+        quote(&mut response, "username", &challenge.encode_for_wire(&login.user)?);
         if let Some(realm) = realm {
             quote(&mut response, "realm", realm);
         }
@@ -181,59 +235,6 @@ impl Exchange {
         response.extend_from_slice(&proof.response());
         response.extend_from_slice(b",qop=auth");
         Ok((Step::Send(response.into()), State::AwaitingProof(proof.rspauth())))
-    }
-}
-
-const NOT_LATIN_1: &str = "user or password is outside of Latin-1, and the server does not do UTF-8";
-
-/// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
-fn encode_for_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Reason> {
-    // Without UTF-8, the bytes to send are the same as the bytes to hash.
-    if is_utf8 { Ok(text.into()) } else { encode_for_hash(text, is_utf8).ok_or_else(|| NOT_LATIN_1.into()) }
-}
-
-/// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
-/// whenever that is possible, even if it is sent as UTF-8.
-fn recode_for_hash(text: &[u8], is_utf8: bool) -> Vec<u8> {
-    match core::str::from_utf8(text) {
-        Ok(text) if is_utf8 => encode_for_hash(text, is_utf8).unwrap_or_else(|| text.into()),
-        Ok(_) | Err(_) => text.into(),
-    }
-}
-
-/// The fields of the server's challenge that are used.
-struct Challenge {
-    realms: Vec<Vec<u8>>,
-    nonce: Vec<u8>,
-    is_utf8: bool,
-}
-
-impl Challenge {
-    fn parse(token: &[u8]) -> Result<Self, Reason> {
-        let directives = Directives::parse(token).map_err(|error| format!("the challenge is malformed: {error}"))?;
-        let once = |name| match directives.once(name) {
-            Ok(value) => Ok(value),
-            Err(Malformed) => Err(format!("the challenge has more than one {name}")),
-        };
-        let nonce = once("nonce")?.filter(|nonce| !nonce.is_empty()).ok_or("the challenge has no nonce")?;
-        match once("algorithm")? {
-            Some(b"md5-sess") => {}
-            Some(_) => return Err("the server requires an algorithm other than md5-sess".into()),
-            None => return Err("the challenge names no algorithm".into()),
-        }
-        let is_utf8 = match once("charset")? {
-            Some(charset) if charset.eq_ignore_ascii_case(b"utf-8") => true,
-            Some(_) => return Err("the server requires a charset other than utf-8".into()),
-            None => false,
-        };
-        let qop = once("qop")?.unwrap_or(b"auth");
-        if !qop.split(|byte| *byte == b',').any(|offer| offer.trim_ascii() == b"auth") {
-            return Err(
-                "the server insists on signing or encryption, which ZooKeeper's protocol has no place for".into()
-            );
-        }
-        let realms = directives.all("realm").map(<[u8]>::to_vec).collect();
-        Ok(Self { realms, nonce: nonce.to_vec(), is_utf8 })
     }
 }
 

@@ -10,7 +10,8 @@
 //! * *At rest*, after all faults have ended, each handle's state must match the tree.
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
-//! both. The `count` calls only record which situations a run has covered.
+//! the process and its client. The `count` calls only record which situations a run has covered.
+//! Begin reading at `keep_nodes`, the loop of each task.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ const OPERATOR_DATA: &[u8] = b"intruded";
 /// A path that several processes want.
 const SHARED_PATH: &str = "/kept/shared";
 
-// Labels of coverage counters.
+// Names for the coverage counters whose labels do not explain themselves.
 const ACCEPTED_FOREIGN_DATA: &str = "accepted";
 const RECREATED: &str = "made again";
 const RECREATED_AT_SAME_PATH: &str = "kept its number";
@@ -136,8 +137,7 @@ struct StateHistory {
 struct Keepers {
     /// Records the reasons for deletions, and checks each committed deletion against them.
     ledger: RefCell<DeletionLedger>,
-    /// Lists each node as an `Entry`, with its owning `task`, until that task drops the entry or
-    /// calls `into_value`.
+    /// The nodes that tasks currently keep, each with its task.
     nodes: Registry<Node>,
     /// The task and the path of each current node of `Kind::Own`, by `Node::number`.
     own_paths: RefCell<BTreeMap<u64, (Task, String)>>,
@@ -151,9 +151,9 @@ impl Script for Keepers {
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
-        for task in 0..worker.between(1, 3) {
+        for task_index in 0..worker.between(1, 3) {
             // Sessions compete for `SHARED_PATH`. These tasks share a session, so only one tries.
-            let competes_for_shared = task == 0;
+            let competes_for_shared = task_index == 0;
             worker.spawn(worker.clone().keep_nodes(competes_for_shared));
         }
     }
@@ -166,7 +166,7 @@ impl Script for Keepers {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut kept_paths = BTreeSet::new();
         for entry in self.nodes.of_live_clients() {
-            kept_paths.extend(entry.check_at_rest(oracle)?);
+            kept_paths.extend(check_handle(&entry, oracle)?);
         }
         check_none_left(
             oracle.children(EPHEMERAL_PARENT).filter(|path| !kept_paths.contains(*path)),
@@ -186,49 +186,48 @@ impl Script for Keepers {
     }
 }
 
-impl Entry<Node> {
-    /// Compares the handle's state with the committed tree. Returns the path of the handle's node.
-    /// `Ok(None)` means that it rightly has none: it waits for the shared path, or has failed under
-    /// `OnForeign::Fail`.
-    fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
-        let state = self.handle.state();
-        let session = self.task.client.session().unwrap_or_default();
-        let wanted_data = self.wanted_data.borrow();
-        let violation = |what: &str, node: Option<&NodeState>| {
-            Err(self.violation(
-                "kept",
-                format!("(session {session}) keeps {}, but {what}: {state:?}, {node:?}", self.path_or_tag),
-            ))
-        };
-        match &state {
-            KeptState::Present(presence) => {
-                let node = oracle.node(&presence.path);
-                let Some(found) = node else { return violation("the node does not exist", None) };
-                let no_owner = SessionId(0);
-                let owner = if self.kind == Kind::Persistent { no_owner } else { session };
-                if found.owner != owner || found.czxid != presence.created {
-                    return violation("the node has the wrong owner or czxid", node);
-                }
-                let data = found.data.clone().unwrap_or_default();
-                // `is_current` is the handle's claim that it has written the last `set_data`.
-                let handle_agrees = presence.is_current && data == self.handle.data();
-                if !handle_agrees || !self.allows_data(&data) {
-                    return violation(&format!("the node or handle is out of date (last set: {wanted_data:?})"), node);
-                }
-                if !presence.path.contains(&self.path_or_tag) {
-                    return violation("the handle reports a different path", node);
-                }
-                Ok(Some(presence.path.to_string()))
+/// Compares a handle's state with the committed tree. Returns the path of the handle's node.
+/// `Ok(None)` means that it rightly has none: it waits for the shared path, or has failed under
+/// `OnForeign::Fail`.
+fn check_handle(entry: &Entry<Node>, oracle: &Oracle) -> Result<Option<String>, Violation> {
+    let Entry { task, value: node } = entry;
+    let state = node.handle.state();
+    let session = task.client.session().unwrap_or_default();
+    let wanted_data = node.wanted_data.borrow();
+    let violation = |what: &str, committed: Option<&NodeState>| {
+        Err(entry.violation(
+            "kept",
+            format!("(session {session}) keeps {}, but {what}: {state:?}, {committed:?}", node.path_or_tag),
+        ))
+    };
+    match &state {
+        KeptState::Present(presence) => {
+            let committed = oracle.node(&presence.path);
+            let Some(found) = committed else { return violation("the node does not exist", None) };
+            let no_owner = SessionId(0);
+            let owner = if node.kind == Kind::Persistent { no_owner } else { session };
+            if found.owner != owner || found.czxid != presence.created {
+                return violation("the node has the wrong owner or czxid", committed);
             }
-            KeptState::Blocked { owner } if matches!(self.kind, Kind::Shared(_)) => {
-                match oracle.node(&self.path_or_tag) {
-                    Some(node) if node.owner == *owner && *owner != session => Ok(None),
-                    node => violation("the handle waits for its own session, or one that does not own the node", node),
-                }
+            let data = found.data.clone().unwrap_or_default();
+            // `is_current` is the handle's claim that it has written the last `set_data`.
+            let handle_agrees = presence.is_current && data == node.handle.data();
+            if !handle_agrees || !node.allows_data(&data) {
+                return violation(&format!("the node or handle is out of date (last set: {wanted_data:?})"), committed);
             }
-            KeptState::Failed(_) if self.kind == Kind::Shared(OnForeign::Fail) => Ok(None),
-            _ => violation("the handle is in an unexpected final state", oracle.node(&self.path_or_tag)),
+            if !presence.path.contains(&node.path_or_tag) {
+                return violation("the handle reports a different path", committed);
+            }
+            Ok(Some(presence.path.to_string()))
         }
+        KeptState::Blocked { owner } if matches!(node.kind, Kind::Shared(_)) => match oracle.node(&node.path_or_tag) {
+            Some(committed) if committed.owner == *owner && *owner != session => Ok(None),
+            committed => {
+                violation("the handle waits for its own session, or one that does not own the node", committed)
+            }
+        },
+        KeptState::Failed(_) if node.kind == Kind::Shared(OnForeign::Fail) => Ok(None),
+        _ => violation("the handle is in an unexpected final state", oracle.node(&node.path_or_tag)),
     }
 }
 
