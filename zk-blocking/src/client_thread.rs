@@ -15,8 +15,9 @@
 //! 3. `wait` takes the client from the thread-local, and calls [`ClientThread::drive_until`]. If
 //!    the loop had no owner, this is what sends the request.
 //!
-//! When the caller has its reply, it probably sends another request soon. So the background thread
-//! takes over again only after [`TAKEOVER_DELAY`], or at once when other replies are outstanding.
+//! When the caller has its reply, it probably sends another request soon. So it leaves the loop
+//! without an owner, but *reserved*: the background thread takes over again only after
+//! [`TAKEOVER_DELAY`]. If other replies are outstanding, it takes over at once.
 
 use std::{
     cell::Cell,
@@ -189,9 +190,10 @@ impl ClientThread {
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
     pub(crate) fn drive_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // Returning early is safe only if the loop has an owner, which will send the queued
-        // request. Otherwise the caller must run the driver to send it, even if `is_done` is true.
-        if self.has_owner() && (is_done() || !self.is_probably_only_request()) {
+        // If no other thread will send the queued request, the caller must, even if it is done.
+        let must_drive = !self.has_or_expects_owner();
+        let should_drive = must_drive || (!is_done() && self.is_probably_only_request());
+        if !should_drive {
             return;
         }
         let should_stop = || is_done() || (self.outstanding_replies)() != 1;
@@ -213,7 +215,7 @@ impl ClientThread {
     }
 
     /// Returns whether a thread drives the client, or has been told to.
-    fn has_owner(&self) -> bool {
+    fn has_or_expects_owner(&self) -> bool {
         self.owner_state.load(SeqCst) != state::NO_OWNER
     }
 
@@ -264,9 +266,9 @@ impl ClientThread {
         }
     }
 
-    /// Runs the driver, and sleeps until there is more to do. Returns when `is_done` returns true,
-    /// another caller wants the loop, or the client has ended.
-    fn run_loop_until(&self, event_loop: &mut Option<EventLoop>, owner: Owner, is_done: impl Fn() -> bool) {
+    /// Runs the driver, and sleeps until there is more to do. Returns when `should_stop` returns
+    /// true, another caller wants the loop, or the client has ended.
+    fn run_loop_until(&self, event_loop: &mut Option<EventLoop>, owner: Owner, should_stop: impl Fn() -> bool) {
         while let Some(running) = event_loop {
             let progress = self.run_driver(&mut running.driver);
             if progress == Progress::ClientEnded {
@@ -274,10 +276,10 @@ impl ClientThread {
                 return;
             }
             // The state is already `ASLEEP`, so an `interrupt` after this check wakes the poll.
-            let should_stop = is_done() || self.waiting_callers.load(SeqCst) > 0;
+            let should_release = should_stop() || self.waiting_callers.load(SeqCst) > 0;
             // The release fails if another thread has just called `notify`. That call also wakes
             // the poll, so the sleep below is short.
-            if should_stop && self.try_release() {
+            if should_release && self.try_release() {
                 return;
             }
             // If the driver has more to do, the owner only collects the events that are ready.
@@ -344,7 +346,7 @@ impl ClientThread {
         }
     }
 
-    /// Makes the owner check whether it is done.
+    /// Wakes the owner from its poll, so that it checks whether to release the loop.
     pub(crate) fn interrupt(&self) {
         if self.owner_state.load(SeqCst) == state::ASLEEP {
             self.wake_poll();
@@ -386,7 +388,7 @@ impl Wake for ClientThread {
         let is_inside_wait = ThreadRole::current() == ThreadRole::InWait;
         // A thread in `wait` takes over a free loop after polling its future. Should that future
         // block, the background thread takes over after `TAKEOVER_DELAY`.
-        let will_take_over = is_inside_wait && !self.has_owner();
+        let will_take_over = is_inside_wait && !self.has_or_expects_owner();
         if !will_take_over {
             self.notify();
         }

@@ -1,4 +1,8 @@
 //! The syntax of `java.util.Properties`.
+//!
+//! This syntax accepts almost any line, so a typo can silently leave TLS off. For example, a blank
+//! ends a key: `zookeeper.client secure=true` sets `zookeeper.client` to `secure=true`. Besides its
+//! key and value, a [`Property`] therefore keeps what the caller needs to refuse such typos.
 
 use std::{mem, str::Chars};
 
@@ -21,14 +25,11 @@ const SECURITY_PREFIXES: [&str; 7] = [
 pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
-    /// The key that the author probably meant. In `zookeeper.client secure=true`, the stray blank
-    /// makes `key` just `zookeeper.client`, and this is `zookeeper.client.secure`.
-    ///
-    /// The caller refuses security settings that it does not know, and checks this key too.
-    /// Otherwise such a typo would silently leave TLS off.
+    /// The key that the author probably meant, if a stray blank has cut `key` short. It may be just
+    /// a prefix, because the caller only asks whether it is a security setting.
     pub(super) intended_key: String,
     pub(super) value: String,
-    /// The value with its escapes, for the check whether it contains another property.
+    /// The value before its escapes are decoded. It may hide a second property, as in `a=1 b=2`.
     pub(super) raw_value: String,
     /// The further lines that backslashes have joined to the first. One may be a property that was
     /// joined by accident.
@@ -62,19 +63,22 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
 
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
 fn guess_intended_key(line: &str, key: &str) -> String {
-    // Look for a security key that a stray blank has cut short, as in `zookeeper.client secure
-    // true`. Ignoring blanks and dots, such a line begins with a security prefix, although `key` is
-    // too short to contain that prefix.
-    let without_blanks_and_dots = line.replace(BLANKS, "").replace('.', "");
-    let broken_prefix = SECURITY_PREFIXES
-        .into_iter()
-        .find(|prefix| key.len() < prefix.len() && without_blanks_and_dots.starts_with(&prefix.replace('.', "")));
-    if let Some(prefix) = broken_prefix {
+    if let Some(prefix) = interrupted_security_prefix(line, key) {
         return prefix.to_owned();
     }
     // Otherwise take the blanks before `=` or `:` for dots: `a.b c=1` gives `a.b.c`.
     let before_separator = line.split_once(['=', ':']).map_or(key, |(before, _)| before);
     before_separator.split_whitespace().collect::<Vec<_>>().join(".")
+}
+
+/// Returns the security prefix with which `line` begins, ignoring blanks and dots, if `key` ends
+/// before that prefix does. `zookeeper.client.sec ure true` gives `zookeeper.client.secure`.
+fn interrupted_security_prefix(line: &str, key: &str) -> Option<&'static str> {
+    let without_blanks_and_dots = line.replace(BLANKS, "").replace('.', "");
+    SECURITY_PREFIXES.into_iter().find(|prefix| {
+        let key_ends_early = key.len() < prefix.len();
+        key_ends_early && without_blanks_and_dots.starts_with(&prefix.replace('.', ""))
+    })
 }
 
 /// Drops comments and empty lines, and groups a line that ends with a backslash with the next one.

@@ -13,8 +13,13 @@ pub(super) const ACQUIRE_CANCELLED: &str = "given up";
 pub(super) const ACQUIRE_ENDED_WITH_SESSION: &str = "stayed in its session";
 
 // Guards.
+/// A guard's status went from `InDoubt` back to `Held`.
 pub(super) const HELD_AGAIN_AFTER_DOUBT: &str = "held after all";
+/// A guard was presumed lost, and its node still existed after the holder had repeatedly called
+/// `try_acquire` on the same lock.
 pub(super) const NODE_SURVIVED_TRY_ACQUIRE: &str = "kept its node beside tries";
+
+// Downgrades of a write lock to a read lock.
 pub(super) const DOWNGRADED: &str = "went on as reader";
 pub(super) const DOWNGRADE_FAILED: &str = "could not go on as reader";
 pub(super) const DOWNGRADE_CANCELLED: &str = "gave up going on as reader";
@@ -22,18 +27,25 @@ pub(super) const DOWNGRADE_CANCELLED: &str = "gave up going on as reader";
 // Queues.
 pub(super) const PUT_UNKNOWN: &str = "put perhaps";
 pub(super) const PUT_CANCELLED: &str = "put given up";
+/// One put added its item more than once, as the `put_again` option allows.
 pub(super) const DUPLICATED_BY_PUT_AGAIN: &str = "put twice on demand";
 pub(super) const TAKE_UNKNOWN: &str = "taken perhaps";
 pub(super) const TAKE_CANCELLED: &str = "take given up";
 pub(super) const PEEKED: &str = "looked at the first";
 pub(super) const ACK_UNKNOWN: &str = "acked perhaps";
 
-// Numbers and updates.
+// Additions to an atomic number with `Effect::ExactlyOnce`.
 pub(super) const ADDED_EXACTLY_ONCE: &str = "added once";
 pub(super) const UNKNOWN_DESPITE_EXACTLY_ONCE: &str = "unknown, of what was to be once";
+
+// Concurrent additions to one atomic number.
 pub(super) const ADDED_CONCURRENTLY: &str = "added beside others";
 pub(super) const CONCURRENT_ADD_UNKNOWN: &str = "unknown beside others";
+
+// Updates.
+/// An update with the `unique_writes` option wrote a line to the node that serves as a log.
 pub(super) const LOGGED_WITH_UNIQUE_WRITES: &str = "logged by a telling write";
 
 // Shared maps.
+/// An entry was in one view of the map, and missing from the next.
 pub(super) const ENTRY_LEFT_VIEW: &str = "seen to go";

@@ -48,35 +48,53 @@ fn an_import_guesses_counters_from_sequence_numbers_but_not_from_hashes_or_times
 #[test]
 fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
     let check_export_and_import = |zk: &Zk| {
-        let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
-        let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
-        // Neither of these may raise an exported counter. The phone number has ten digits, like a
-        // sequence number. On ClickHouse Keeper, each `set /t/r` raises the `cversion` of `/t`,
-        // from which the export computes the counter.
-        let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
-        zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
-
-        // A plain export has no counters in its JSON, and warns of that on stderr.
-        let plain = zk.run("export /t");
-        assert!(!plain.stdout_text().contains("counter"));
-        assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
-        // An import of the plain export would have to guess counters from names. It would take the
-        // phone number for a sequence number, which needs too many steps.
-        assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
-        // The remaining child of `/t/r` reveals its counter, but `/t/q` has no child left.
-        assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
-
-        // With `--counters`, the only warning is about the data version that `set` has raised.
-        zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
-        // Nothing was guessed: each counter is the number of children ever created under the
-        // original.
-        for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
-            assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
-        }
+        create_queues_and_phone_number(zk);
+        assert_plain_export_warns_about_counters(zk);
+        assert_exported_counters_are_restored(zk);
     };
     on_each_server("counters", check_export_and_import);
     let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
     check_export_and_import(&Zk::on(keeper.connect_string()));
+}
+
+/// Creates these nodes below `/t`:
+///
+/// | node | counter | remaining child |
+/// |---|---|---|
+/// | `q`, a drained queue | 2 | none |
+/// | `r`, a queue in use | 2 | `0000000001` |
+/// | `phones` | 1 | `0987654321`, which only looks like a sequence number |
+fn create_queues_and_phone_number(zk: &Zk) {
+    let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
+    let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
+    let phone_number = "create -p /t/phones/0987654321\n";
+    // These must not raise the exported counter of `/t`. The export computes it from `cversion`,
+    // which ClickHouse Keeper also raises when a child's data is set.
+    let sets = "set /t/r a\nset /t/r b\n";
+    zk.run_with_stdin("shell", [drained, in_use, phone_number, sets].concat()).ok();
+}
+
+/// A plain export has no counters, so it warns of those that an import would guess wrongly.
+fn assert_plain_export_warns_about_counters(zk: &Zk) {
+    let plain = zk.run("export /t");
+
+    assert!(!plain.stdout_text().contains("counter"));
+    assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
+    // Taken for a sequence number, the phone number needs too many steps.
+    assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
+    // The remaining child of `/t/r` reveals its counter, but `/t/q` has no child left.
+    assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
+}
+
+fn assert_exported_counters_are_restored(zk: &Zk) {
+    // The only warning is that an import does not restore the data version of `/t/r`.
+    let backup = zk.run("export --counters /t").ok_with_version_note();
+    zk.run_with_stdin("import /u", backup).ok();
+
+    // Each counter is the number of children ever created under the original.
+    for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
+        assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
+    }
 }
 
 #[test]
@@ -228,8 +246,9 @@ fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) ->
     outcome.stderr
 }
 
-/// Once the first run has set these ACLs, Eve lacks a permission on `/log` or `/other`. The import
-/// warns before it writes, so the warning is the first line of stderr.
+/// Eve's import skips a counter, which only a second run can restore. But the imported ACLs deny
+/// her a permission for that run, so Bob has to make it. The first run must warn of this before it
+/// writes, so the warning is the first line of stderr.
 #[test]
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     let bob = full_access_for("bob");
