@@ -30,15 +30,19 @@ impl Adapter for OnTokio {
 }
 
 impl AdapterWithIo for OnTokio {
-    /// Starts `driver` on IO that injects `fault`.
+    /// Starts `driver` on tokio's I/O, wrapped so that it injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
         tokio::spawn(drive(driver, FaultyIo::new(TokioIo::new(), fault)));
     }
 }
 
 fn main() -> ExitCode {
-    // `on_imitations` adds runs against in-memory imitations of older servers and Keeper.
-    // `through_io` adds runs with injected I/O faults. `as_reference` adds the scenarios that do
-    // not depend on the adapter: those of the recipes, and those on real servers.
-    Suite::new(|| OnTokio).on_imitations().through_io().as_reference().run()
+    Suite::new(|| OnTokio)
+        // Also test against in-memory imitations of older ZooKeeper versions and ClickHouse Keeper.
+        .on_imitations()
+        // Also test with I/O faults, such as reads and writes of a single byte.
+        .through_io()
+        // Also run the scenarios that do not depend on the adapter: recipes, and real servers.
+        .as_reference()
+        .run()
 }

@@ -16,9 +16,13 @@ use zk_proto::{
 
 use crate::{prelude::*, scripted::ReceivedRequest};
 
+/// Returns the `Stat` of an ephemeral node of the client's session.
+fn own_node_stat(czxid: i64) -> Stat {
+    Stat { czxid: Zxid(czxid), ephemeral_owner: SESSION, ..Stat::default() }
+}
+
 fn create_reply(path: &str, czxid: i64) -> Create2Response {
-    let stat = Stat { czxid: Zxid(czxid), ephemeral_owner: SESSION, ..Stat::default() };
-    Create2Response { path: Some(Text::from(path)), stat }
+    Create2Response { path: Some(Text::from(path)), stat: own_node_stat(czxid) }
 }
 
 fn children_reply(names: &[&str]) -> GetChildren2Response {
@@ -167,16 +171,20 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     assert!(!matches!(kept.state(), KeptState::Present(_)));
 }
 
-/// Answers pending requests as if `/lock` had these `(name, czxid)` children. Stops before the
-/// first request whose operation is `stop_at`.
-fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Option<OpCode>) {
+/// Answers all pending requests as if `/lock` had these `(name, czxid)` children.
+fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)]) {
+    serve_lock_while(server, nodes, |_| true);
+}
+
+/// As [`serve_lock`], but stops before the first request that `should_answer` rejects.
+fn serve_lock_while(server: &mut ScriptedServer, nodes: &[(&str, i64)], should_answer: impl Fn(OpCode) -> bool) {
     while let Some(request) = server.requests.front() {
-        if Some(request.op) == stop_at {
+        if !should_answer(request.op) {
             break;
         }
         let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
         let node = nodes.iter().find(|(name, _)| request.path == format!("/lock/{name}"));
-        let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });
+        let stat = node.map(|(_, czxid)| own_node_stat(*czxid));
         match (request.op, stat) {
             (OpCode::Sync, _) => server.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
             (OpCode::GetChildren2, _) => server.answer(&children_reply(&names)),
@@ -196,6 +204,25 @@ fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Optio
     }
 }
 
+/// Polls `call`, and answers its requests with [`serve_lock`], until it returns.
+fn serve_until_done<F: Future>(
+    server: &mut ScriptedServer,
+    nodes: &[(&str, i64)],
+    call: &mut ManualTask<F>,
+) -> F::Output {
+    loop {
+        if let Poll::Ready(output) = call.poll() {
+            return output;
+        }
+        server.run_until_idle();
+        serve_lock(server, nodes);
+    }
+}
+
+fn count_pending(server: &ScriptedServer, op: OpCode) -> usize {
+    server.requests.iter().filter(|request| request.op == op).count()
+}
+
 /// Two contenders share a session. The waiter loses the reply to its create, and searches the
 /// session's nodes for its own, just as the holder releases. If the waiter adopted the holder's
 /// node, it would hold the lock with a node that no longer exists.
@@ -210,52 +237,44 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     let second_czxid = 11;
     let mut holder = server.start(lock.acquire());
     server.answer(&create_reply(&format!("/lock/{first}"), first_czxid));
-    let held = loop {
-        serve_lock(&mut server, &[(first, first_czxid)], None);
-        if let Poll::Ready(held) = holder.poll() {
-            break held.unwrap();
-        }
-        server.run_until_idle();
-    };
+    serve_lock(&mut server, &[(first, first_czxid)]);
+    let held = serve_until_done(&mut server, &[(first, first_czxid)], &mut holder).unwrap();
 
     // The reply to the second contender's create is lost, so it looks for its node.
     let mut waiter = server.start(lock.acquire());
     server.reconnect();
     assert!(waiter.is_pending());
     server.run_until_idle();
+
     // Meanwhile the holder releases. Run both calls until each has an `exists` of `first` pending:
     // * The release verifies the node's `czxid`, because a name with a fixed prefix can be reused.
     // * The waiter examines the nodes that could be its own, beginning with the lowest name.
     let mut release = server.start(held.release());
-    let is_exists = |request: &ReceivedRequest| request.op == OpCode::Exists;
-    while server.requests.iter().filter(|request| is_exists(request)).count() < 2 {
-        serve_lock(&mut server, &[(first, first_czxid), (second, second_czxid)], Some(OpCode::Exists));
+    while count_pending(&server, OpCode::Exists) < 2 {
+        serve_lock_while(&mut server, &[(first, first_czxid), (second, second_czxid)], |op| op != OpCode::Exists);
         assert!(waiter.is_pending());
         server.run_until_idle();
     }
+
     // The first `exists` is the release's, because the waiter had to list the session's nodes
     // before it sent its own. The release sees that the node is still there, and deletes it.
-    let stat = Stat { czxid: Zxid(first_czxid), ephemeral_owner: SESSION, ..Stat::default() };
+    let stat = own_node_stat(first_czxid);
     server.answer(&ExistsResponse { stat });
     assert!(release.is_pending());
     server.run_until_idle();
+
     // The waiter's `exists` still finds the first node, but its reply arrives together with the
     // reply to the delete.
     assert_eq!(server.pending_ops(), [OpCode::Exists, OpCode::Delete]);
-    let xids: Vec<i32> = server.requests.drain(..).map(|request| request.xid).collect();
-    server.write_reply(xids[0], ErrorCode::Ok, &ExistsResponse { stat });
-    server.write_reply(xids[1], ErrorCode::Ok, &EmptyRecord);
+    let exists = server.requests.pop_front().unwrap();
+    let delete = server.requests.pop_front().unwrap();
+    server.write_reply(exists.xid, ErrorCode::Ok, &ExistsResponse { stat });
+    server.write_reply(delete.xid, ErrorCode::Ok, &EmptyRecord);
     server.deliver();
     release.result().unwrap();
 
     // The waiter must not mistake the deleted node for its own.
-    let acquired = loop {
-        if let Poll::Ready(acquired) = waiter.poll() {
-            break acquired.unwrap();
-        }
-        server.run_until_idle();
-        serve_lock(&mut server, &[(second, second_czxid)], None);
-    };
+    let acquired = serve_until_done(&mut server, &[(second, second_czxid)], &mut waiter).unwrap();
     assert_eq!(acquired.path(), format!("/lock/{second}"));
 }
 
@@ -271,7 +290,7 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     // The waiter sends its `exists` only when it is polled, which is after `serve_lock` has
     // returned. So that request stays pending.
     while !server.pending_ops().contains(&OpCode::Exists) {
-        serve_lock(&mut server, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
+        serve_lock(&mut server, &[("job_0000000001", 11), ("job_0000000000", 10)]);
         assert!(waiter.is_pending());
         server.run_until_idle();
     }

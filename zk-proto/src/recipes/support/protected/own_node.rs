@@ -35,14 +35,16 @@ impl LateCreate {
     }
 }
 
+/// The guard has two duties, which `Drop` starts in the background: to delete the node
+/// (`to_delete`), and then to clean up after a late create (`late_create`). A method gives up a
+/// duty, or passes it on, by leaving `None` in its field.
 #[derive(Debug)]
 pub(crate) struct OwnNode {
     pub(super) client: Client,
     pub(super) session: SessionId,
     /// How to find the node in order to delete it: by its path, name prefix, `czxid` or data.
-    /// `None` when there is nothing to delete.
     pub(super) to_delete: Option<NodeToDelete>,
-    /// `None` once a late create is ruled out.
+    /// Also `None` once a late create is ruled out.
     pub(super) late_create: Option<Box<LateCreate>>,
     /// Marks the node as in use. A restored backup can bring released nodes back. So after a
     /// reconnect, the client deletes its recipe nodes that lack this mark, the [orphans].
@@ -84,7 +86,7 @@ impl OwnNode {
     /// the token, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
-        // Only one task of the client can reserve a `czxid`. If another has done so, keep
+        // The reservation marks the node as in use. If another task of the client holds it, keep
         // identifying the node by its token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
@@ -136,12 +138,13 @@ impl OwnNode {
         }
     }
 
-    /// Does not delete the node: it is gone, or vanishes with its session.
+    /// Does not delete the node: it is gone, or vanishes with its session. The client still cleans
+    /// up after a late create.
     pub(crate) fn forget(mut self) {
         self.to_delete = None;
     }
 
-    /// Does not delete the node, because another task of the client does.
+    /// As `forget`, but keeps the guard. Use it if another task of the client deletes the node.
     pub(crate) fn leave_delete_to_other_task(&mut self) {
         self.to_delete = None;
     }
@@ -153,7 +156,7 @@ impl OwnNode {
         self.late_create = None;
     }
 
-    /// Moves the duty to delete the node out of this guard.
+    /// Moves both duties out of this guard. Does nothing if there is no node to delete.
     fn take_for_removal(&mut self) -> Option<ReleasedNode> {
         Some(ReleasedNode {
             to_delete: self.to_delete.take()?,

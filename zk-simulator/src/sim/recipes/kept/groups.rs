@@ -21,7 +21,7 @@ use zk_proto::{
 };
 
 use super::{DeletionLedger, NodeKey, path_if_present};
-use crate::sim::futures::cancel_on;
+use crate::sim::futures::unless_stopped;
 use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
@@ -161,9 +161,9 @@ impl Script for GroupScript {
         // The number of member nodes in each group.
         let mut expected = [0; GROUPS.len()];
         for member in self.active_members.of_live_clients() {
-            let has_node = check_member(&member, oracle)?;
-            if has_node {
-                expected[member.group_index] += 1;
+            match check_member(&member, oracle)? {
+                MemberAtRest::OwnsNode => expected[member.group_index] += 1,
+                MemberAtRest::WaitsForCommonId => {}
             }
         }
         for ((path, _), expected) in GROUPS.into_iter().zip(expected) {
@@ -176,8 +176,13 @@ impl Script for GroupScript {
     }
 }
 
-/// Checks that a member either owns its node (true), or waits for `COMMON_ID` to be free (false).
-fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, Violation> {
+/// The valid states of a member at rest.
+enum MemberAtRest {
+    OwnsNode,
+    WaitsForCommonId,
+}
+
+fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<MemberAtRest, Violation> {
     let id = member.membership.id();
     let state = member.membership.state();
     let payload = member.payload.borrow();
@@ -189,12 +194,12 @@ fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<bool, V
     match &state {
         // `is_current` is the membership's claim that its latest data is written.
         KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
-            Ok(true)
+            Ok(MemberAtRest::OwnsNode)
         }
         // A node of the session `owner` occupies the path.
-        KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
+        KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(MemberAtRest::WaitsForCommonId),
         _ => Err(member.violation(
-            "group",
+            GroupScript::CHECK,
             format!("(session {session}) should own a node for {id} with data {data:?}, but is {state:?}"),
         )),
     }
@@ -207,7 +212,7 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
         oracle.node(&format!("{path}/{name}")).is_some_and(|node| matches_node(member, name, node, layout))
     };
     let violation = |what: &str| {
-        Err(observer.violation("group", format!("(observer {} of {path}): {what}", observer.unique_number)))
+        Err(observer.violation(GroupScript::CHECK, format!("(observer {} of {path}): {what}", observer.unique_number)))
     };
     let view = observer.members.snapshot();
     if view.is_stale() || !observer.is_synced.get() {
@@ -255,7 +260,7 @@ impl Worker<GroupScript> {
             }
         };
         // Listen until the run reaches its shutdown (`Leaving`), or the events end.
-        cancel_on(self.reached(Phase::Leaving), listening).await;
+        unless_stopped(self.reached(Phase::Leaving), listening).await;
         self.wait_for_shutdown().await;
     }
 
@@ -271,9 +276,10 @@ impl Worker<GroupScript> {
                     return;
                 }
                 let membership = self.prepare_to_leave(&group, member);
-                // Drops the membership, cancels `leave` midway, or awaits it. Injected quota and
-                // ACL errors at or below the paths in the first argument are tolerated.
-                self.release(&[group.path()], membership, self.choose(&RELEASE_MODES), LEAVE, Membership::leave).await;
+                // The mode drops the membership, cancels `leave` midway, or awaits it.
+                let mode = self.choose(&RELEASE_MODES);
+                // Injected quota and ACL errors at or below the group's path are tolerated.
+                self.release(&[group.path()], membership, mode, LEAVE, Membership::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
                 return;
@@ -293,7 +299,7 @@ impl Worker<GroupScript> {
     /// Joins, and checks that the process's own view shows the new member at once. Returns `None`
     /// if `Group::join` fails.
     fn join(&self, group: &Group, group_index: usize) -> Option<Rc<Entry<ActiveMember>>> {
-        let GroupScript { ledger, active_members, observers } = &*self.shared;
+        let GroupScript { ledger, active_members, .. } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
         // All tasks of a process share one `Group`, which knows only that process's ids.
@@ -321,20 +327,37 @@ impl Worker<GroupScript> {
         self.require(!(has_joined_with_id && needs_unique_ids), || format!("{id} has joined twice"));
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
-        if let Some(observer) =
-            observers.all().iter().find(|observer| observer.task.process_number() == self.process_number())
-        {
-            let is_shown = observer.members.snapshot().by_id(&id).next().is_some();
-            self.count_if(is_shown, "shown at once");
-            // A client that has ended knows of no members.
-            self.require(is_shown || self.has_client_ended(), || {
-                format!("{id} has joined, but is missing from its own process's view: {:?}", membership.state())
-            });
-        }
+        self.check_shown_in_own_view(&id, &membership);
         Some(active_members.add(self, ActiveMember { unique_number, group_index, membership, payload: payload.into() }))
     }
 
-    /// Randomly sets the payload, or acts as an *operator*: deletes another process's member node.
+    /// Checks that this process's observer, if there is one, shows a member that has just joined.
+    fn check_shown_in_own_view(&self, id: &str, membership: &Membership) {
+        let observers = self.shared.observers.all();
+        let own_observer = observers.iter().find(|observer| observer.task.process_number() == self.process_number());
+        let Some(observer) = own_observer else { return };
+        let is_shown = observer.members.snapshot().by_id(id).next().is_some();
+        self.count_if(is_shown, "shown at once");
+        // A client that has ended knows of no members.
+        self.require(is_shown || self.has_client_ended(), || {
+            format!("{id} has joined, but is missing from its own process's view: {:?}", membership.state())
+        });
+    }
+
+    /// Acts as an operator who deletes a member's node by hand.
+    async fn delete_node_of_other_process(&self) {
+        let deletable_path = |other: &ActiveMember| {
+            let state = other.membership.state();
+            // Skip `COMMON_ID`: the ledger records an operator's deletions by path, and in
+            // Curator's layout several members share that path.
+            if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
+        };
+        if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, deletable_path) {
+            self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
+        }
+    }
+
+    /// For a few rounds, randomly sets the payload or deletes another process's member node.
     async fn act_as_member(&self, ActiveMember { unique_number, membership, payload, .. }: &ActiveMember) {
         for round in 0..self.between(0, 8) {
             if self.have_faults_ended() {
@@ -346,17 +369,7 @@ impl Worker<GroupScript> {
                     membership.set_payload(&*payload.borrow());
                     self.count("payload set");
                 }
-                2 => {
-                    let deletable_path = |other: &ActiveMember| {
-                        let state = other.membership.state();
-                        // Skip `COMMON_ID`: the ledger records an operator's deletions by path,
-                        // and in Curator's layout several members share that path.
-                        if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
-                    };
-                    if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, deletable_path) {
-                        self.record_and_delete_as_operator(&self.shared.ledger, &path, "disturbed").await;
-                    }
-                }
+                2 => self.delete_node_of_other_process().await,
                 _ => {}
             }
             self.count_if(matches!(membership.state(), KeptState::Blocked { .. }), "conflict");
