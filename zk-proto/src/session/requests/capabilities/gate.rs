@@ -2,8 +2,8 @@
 //!
 //! ZooKeeper answers an unknown operation with `Unimplemented`, and closes the connection. The
 //! other requests in flight lose their replies. Yet 3.4.14 applies all earlier requests, and even
-//! the next one. So the outcome of a write among them would be unknown. In this file, a *write* is
-//! any request that is unsafe to lose, and a *read* is any other, such as one that may be resent.
+//! the next one. So the outcome of a write among them would be unknown. A request whose reply must
+//! not be lost in this way is [*fragile*](is_fragile).
 //!
 //! For example, `setData`, `addWatch` and `delete` are queued for a server of unknown version.
 //! `addWatch` needs ZooKeeper 3.6, so it is a *trial*: a request that the server may not support.
@@ -20,22 +20,22 @@ use crate::{
     session::requests::entry::{Entry, Internal, Owner, RequestId},
 };
 
-/// What a request waits for. [`counts_as_write`] tells reads from writes.
+/// What a request waits for.
 #[derive(Clone, Copy)]
 enum Kind {
     /// Waits for nothing, because the session can resend it on the next connection.
-    Read,
+    SafeToLose,
     /// Waits for the trials in flight.
-    Write,
-    /// Waits for the writes in flight.
-    TrialRead,
+    Fragile,
+    /// Waits for the fragile requests in flight.
+    Trial,
     /// Waits for both.
-    TrialWrite,
+    FragileTrial,
     /// A multi with an operation that the server may not support, such as `create2`.
     ///
-    /// It waits for trials but not for writes, because a server that cannot decode a multi keeps
-    /// the connection. All later requests wait for its reply, because the session may have to
-    /// resend it with a plain `create`.
+    /// It waits for trials only, because a server that cannot decode a multi keeps the connection.
+    /// All later requests wait for its reply, because the session may have to resend it with a
+    /// plain `create`.
     TrialMulti,
 }
 
@@ -43,9 +43,9 @@ enum Kind {
 pub(in crate::session) struct Gate {
     /// Operations that the server may or may not support.
     unproven: OpSet,
-    /// The last trial and write that were sent. `forget_answered` clears them after their replies.
+    /// The last trial and fragile request in flight. `forget_answered` clears them.
     last_trial: Option<SentRequest>,
-    last_write: Option<SentRequest>,
+    last_fragile: Option<SentRequest>,
     /// The gate is closed while this request or an older one is in flight.
     closed_until: Option<RequestId>,
 }
@@ -53,6 +53,7 @@ pub(in crate::session) struct Gate {
 #[derive(Clone, Copy, Debug)]
 struct SentRequest {
     id: RequestId,
+    /// The one operation that an old server may lack. Empty if all servers support the request.
     required_op: OpSet,
 }
 
@@ -64,7 +65,7 @@ impl<T> From<&Entry<T>> for SentRequest {
 
 impl Gate {
     pub(in crate::session) fn new(unproven: OpSet) -> Self {
-        Self { unproven, last_trial: None, last_write: None, closed_until: None }
+        Self { unproven, last_trial: None, last_fragile: None, closed_until: None }
     }
 
     pub(in crate::session) fn unproven(&self) -> OpSet {
@@ -87,7 +88,7 @@ impl Gate {
     }
 
     pub(in crate::session) fn forget_answered(&mut self, oldest_in_flight: Option<RequestId>) {
-        for sent in [&mut self.last_trial, &mut self.last_write] {
+        for sent in [&mut self.last_trial, &mut self.last_fragile] {
             if !has_unanswered_up_to(sent.map(|sent| sent.id), oldest_in_flight) {
                 *sent = None;
             }
@@ -105,16 +106,16 @@ impl Gate {
 
     #[inline]
     fn kind_of<T>(&self, entry: &Entry<T>) -> Kind {
-        let is_write = counts_as_write(entry);
+        let fragile = is_fragile(entry);
         if !self.is_trial(entry) {
-            return if is_write { Kind::Write } else { Kind::Read };
+            return if fragile { Kind::Fragile } else { Kind::SafeToLose };
         }
         if entry.op == OpCode::Multi {
             // A refused multi causes no disconnect, so only the order of its resend matters. Later
             // requests may overtake a multi that its caller has marked as safe to resend.
-            return if is_write { Kind::TrialMulti } else { Kind::Read };
+            return if fragile { Kind::TrialMulti } else { Kind::SafeToLose };
         }
-        if is_write { Kind::TrialWrite } else { Kind::TrialRead }
+        if fragile { Kind::FragileTrial } else { Kind::Trial }
     }
 
     #[inline]
@@ -124,15 +125,15 @@ impl Gate {
             return false;
         }
         match kind {
-            Kind::Read => {}
-            Kind::Write => self.last_write = Some(request),
-            Kind::TrialRead => self.last_trial = Some(request),
-            Kind::TrialWrite => {
+            Kind::SafeToLose => {}
+            Kind::Fragile => self.last_fragile = Some(request),
+            Kind::Trial => self.last_trial = Some(request),
+            Kind::FragileTrial => {
                 self.last_trial = Some(request);
-                self.last_write = Some(request);
+                self.last_fragile = Some(request);
             }
             Kind::TrialMulti => {
-                self.last_write = Some(request);
+                self.last_fragile = Some(request);
                 self.closed_until = Some(request.id);
             }
         }
@@ -145,18 +146,18 @@ impl Gate {
         // refuses one `createTTL` cannot apply a second one either.
         let has_other_op = |earlier: &SentRequest| earlier.required_op != required_op;
         match kind {
-            Kind::Read => None,
-            Kind::Write | Kind::TrialMulti => self.last_trial,
-            Kind::TrialRead => self.last_write.filter(has_other_op),
-            Kind::TrialWrite => self.last_write.filter(has_other_op).or(self.last_trial.filter(has_other_op)),
+            Kind::SafeToLose => None,
+            Kind::Fragile | Kind::TrialMulti => self.last_trial,
+            Kind::Trial => self.last_fragile.filter(has_other_op),
+            Kind::FragileTrial => self.last_fragile.filter(has_other_op).or(self.last_trial.filter(has_other_op)),
         }
     }
 
     /// As [`admit`](Self::admit), for a request that must be the only one in flight.
     pub(in crate::session::requests) fn admit_alone<T>(&mut self, entry: &Entry<T>, nothing_in_flight: bool) -> bool {
         let is_admitted = nothing_in_flight && self.admit(entry);
-        // Close the gate in either case. If `entry` was admitted, its reply opens the gate. If not,
-        // the gate opens when no older request is in flight.
+        // If `entry` was admitted, this makes later requests wait for its reply. If not, it makes
+        // `entry` wait for the replies to all older requests.
         self.closed_until = Some(entry.id);
         is_admitted
     }
@@ -170,7 +171,7 @@ impl Gate {
         if !self.unproven.overlaps(sent.required_op) {
             return true;
         }
-        let is_admitted = self.admit_as(Kind::TrialRead, sent);
+        let is_admitted = self.admit_as(Kind::Trial, sent);
         if is_admitted {
             // If the server refuses the `multiRead`, its reads are resent one by one. Later
             // requests must not overtake them.
@@ -211,7 +212,7 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
 ///
 /// A request that sets a watch is safe to lose, because the watch ends with the connection. The
 /// session's own requests are safe to lose too, except `Close`.
-fn counts_as_write<T>(entry: &Entry<T>) -> bool {
+fn is_fragile<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch, .. } | Owner::Detached { watch } => watch.is_none() && !entry.resend,
         Owner::Session(Internal::Close) => !entry.resend,

@@ -7,32 +7,52 @@ use alloc::format;
 
 use super::*;
 
+fn add(paths: &mut Paths, path: &str) -> PathKey {
+    let lookup = paths.locate(path);
+    paths.add(lookup, path)
+}
+
+fn count_by_iterating(paths: &Paths) -> usize {
+    let mut count = 0;
+    let mut cursor = 0;
+    while let Some((_key, next_cursor)) = paths.next(cursor) {
+        count += 1;
+        cursor = next_cursor;
+    }
+    count
+}
+
 #[test]
 fn a_path_is_found_until_it_is_forgotten() {
     let mut paths = Paths::new(HashKey::new([1, 2]));
     // The names vary in length and have multi-byte characters, to expose wrong offsets.
     let names: Vec<String> = (0..3_000).map(|number| format!("/{}/{number}", "ä".repeat(number % 7))).collect();
-    let keys: Vec<PathKey> = names.iter().map(|name| paths.add(paths.locate(name), name)).collect();
-    assert_eq!(paths.add(paths.locate(&names[7]), &names[7]), keys[7], "a known path must keep its key");
+    let keys: Vec<PathKey> = names.iter().map(|name| add(&mut paths, name)).collect();
+    assert_eq!(add(&mut paths, &names[7]), keys[7], "a known path must keep its key");
 
     // Forgetting two thirds of the paths is enough to trigger a copy.
-    (0..3_000).filter(|number| number % 3 > 0).for_each(|number| paths.forget(keys[number]));
-    let late = paths.add(paths.locate("/late"), "/late");
+    let is_kept = |number: usize| number % 3 == 0;
+    for (number, key) in keys.iter().enumerate() {
+        if !is_kept(number) {
+            paths.forget(*key);
+        }
+    }
+    let late = add(&mut paths, "/late");
 
     assert_eq!((paths.find("/late"), paths.text(late)), (Some(late), "/late"));
     for (number, name) in names.iter().enumerate() {
-        assert_eq!(paths.find(name), (number % 3 == 0).then_some(keys[number]), "{name}");
+        assert_eq!(paths.find(name), is_kept(number).then_some(keys[number]), "{name}");
     }
     // A third of the 3,000 paths remain, plus "/late".
-    assert!(core::iter::successors(paths.next(0), |(_, from)| paths.next(*from)).count() == 1_001);
-    assert!(paths.text.len() < names.concat().len(), "holes were closed");
+    assert_eq!(count_by_iterating(&paths), 1_001);
+    assert!(paths.text.len() < names.concat().len(), "the copy must shorten the text");
 }
 
 #[test]
 fn the_memory_of_many_forgotten_paths_is_released() {
     let mut paths = Paths::new(HashKey::new([1, 2]));
     let names = (0..5_000).map(|number| format!("/{number}"));
-    let keys: Vec<PathKey> = names.map(|name| paths.add(paths.locate(&name), &name)).collect();
+    let keys: Vec<PathKey> = names.map(|name| add(&mut paths, &name)).collect();
 
     keys.into_iter().for_each(|key| paths.forget(key));
 
@@ -44,7 +64,7 @@ fn the_memory_of_many_forgotten_paths_is_released() {
 fn forgetting_all_paths_copies_no_more_than_their_length() {
     let mut paths = Paths::new(HashKey::new([1, 2]));
     let names = (0..5_000).map(|number| format!("/{number:020}"));
-    let keys: Vec<PathKey> = names.map(|name| paths.add(paths.locate(&name), &name)).collect();
+    let keys: Vec<PathKey> = names.map(|name| add(&mut paths, &name)).collect();
     let length = paths.text.len();
 
     let mut copied = 0;
