@@ -20,7 +20,8 @@ use crate::{
 
 impl OwnNode {
     /// Creates the node with `write`. If the reply is lost, searches for the node with `find`, and
-    /// calls `write` again if it is missing. A `None` from `write` also starts a search.
+    /// calls `write` again if it is missing. If a reply says too little about the node, `write`
+    /// returns `None`, which also starts a search.
     pub(crate) async fn create<T, W, F>(
         &mut self,
         mut write: impl FnMut() -> W,
@@ -69,8 +70,9 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far, and must attach it to its request,
-    /// because the session blames a disconnect only on a request that was lost before.
+    /// `send` gets the number of such disconnects so far, and must mark its request with it.
+    /// Otherwise the session takes every resend for a first attempt, and never reports it as
+    /// [`Error::LostRepeatedly`], the error that counts toward the limit.
     ///
     /// # Errors
     ///
@@ -93,9 +95,7 @@ impl OwnNode {
             match disconnects.count_error(&error) {
                 // After `Lost`, `create` searches for the node and resends.
                 AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(Error::Lost),
-                // The count has reached its limit, so give up.
-                AttemptError::LostTooOften => Err(error),
-                AttemptError::Other => Err(error),
+                AttemptError::LostTooOften | AttemptError::Other => Err(error),
             }
         };
         self.create(write, find).await
