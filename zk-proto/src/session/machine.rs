@@ -3,7 +3,10 @@
 //! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
 //! *probe*, which sends a four-letter word to a server.
 //!
-//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS.
+//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A server may
+//! accept the TCP connection and then stay silent. If its host name has other addresses to try, the
+//! *address timer* limits the wait for the TLS and ZooKeeper handshakes. That limit grows with the
+//! number of dials since a connection last worked (`dials_since_stable`).
 //!
 //! `history` collects facts for [`Session::last_loss`], which explains a lost connection.
 
@@ -24,8 +27,6 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
-                // A server may accept the TCP connection and then stay silent. If its host name has
-                // other addresses to try, the address timer limits the wait for the handshake.
                 attempt.start_address_timer(self.now, self.dials_since_stable);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -34,7 +35,6 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_stage(&mut self, link: LinkId, stage: Stage, now: Instant) {
         self.advance_time(now);
-        let dials = self.dials_since_stable;
         let Phase::Dialing(attempt) = &mut self.phase else { return };
         if attempt.id != link {
             return;
@@ -43,11 +43,10 @@ impl<T, W: Clone> Machine for Session<T, W> {
         match stage {
             Stage::Connect { addresses } => {
                 attempt.addresses = addresses;
-                // The address timer runs only during the TLS and ZooKeeper handshakes.
                 attempt.address_deadline = None;
                 self.note_address_count(addresses);
             }
-            Stage::Tls => attempt.start_address_timer(self.now, dials),
+            Stage::Tls => attempt.start_address_timer(self.now, self.dials_since_stable),
             _ => attempt.address_deadline = None,
         }
     }
@@ -166,7 +165,7 @@ impl<T, W: Clone> Session<T, W> {
         let previous_count = self.rotation.servers_per_name();
         self.rotation.note_addresses(addresses);
         if self.rotation.servers_per_name() != previous_count {
-            // This record identifies servers by address index, which is no longer valid.
+            // Forget which servers have closed handshakes: their address indexes are now invalid.
             self.closed_handshakes = None;
         }
     }

@@ -7,14 +7,16 @@
 //! begin a new epoch. So once recipes have released nodes, each reconnect starts a search that
 //! deletes orphans.
 //!
-//! The search must spare nodes that the program has created directly. If this client has resumed
-//! another process's session, it must spare that process's nodes too. So recipes mark their nodes.
-//! In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a *tag*: a hash of `/lock` under this
-//! client's secret key. The client thus need not remember each node. A work queue's *claim*, the
-//! node with which a worker takes an item, has such a GUID in its data instead.
+//! A node of the session is an orphan if this client's recipes have created it, and no guard owns
+//! it. That spares nodes that the program has created directly, and those of a process whose
+//! session this client has resumed. The search recognizes a recipe's node by one of these:
 //!
-//! For nodes without a GUID in their name, the client remembers a [`Place`] (their path, prefix or
-//! parent) and a range of `czxid`s. It keeps those and the key in its [`NodeLedger`].
+//! * A *tag* in its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a hash of
+//!   `/lock` under this client's secret key. The client thus need not remember each node.
+//! * A tag in its data, if it is a *claim*: the node with which a worker takes a work queue's item.
+//! * A recorded [`Place`] (its path or prefix) and range of `czxid`s, if it has no tag.
+//!
+//! The client's [`NodeLedger`] holds the key, the places, and the names that guards own.
 
 mod search;
 
@@ -53,15 +55,15 @@ fn tag(key: HashKey, parent: &str) -> [u8; 6] {
 pub(super) fn register_owner(client: &Client, path: &str, name_or_data: &str) -> Option<Box<Ownership>> {
     let path = client.root().to_server(path);
     // Leave out the sequence number: a guard registers before its create, and does not know it yet.
-    let tagged_part = client.with_ledger(|ledger| {
+    let name_without_number = client.with_ledger(|ledger| {
         enable_orphan_search(ledger);
         up_to_valid_tag(ledger, &path, name_or_data)
     })?;
-    Some(Box::new(Ownership::new(client, path::parent(&path)?, tagged_part)))
+    Some(Box::new(Ownership::new(client, path::parent(&path)?, name_without_number)))
 }
 
-/// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` is the
-/// constructor of a [`Place`] variant, which says what `path` is: for example, their prefix.
+/// Records that a recipe has created nodes with zxids in the range `created`. `place_kind` says
+/// what `path` is: for example, [`Place::SequentialPrefix`].
 pub(crate) fn record_created_nodes(
     client: &Client,
     session: SessionId,
@@ -87,7 +89,7 @@ pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &st
     record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
 }
 
-/// Stops treating a node at `path` as an orphan, because a recipe wants a node there again.
+/// Forgets that a `KeptNode` at `path` was released, so that a new one there is not an orphan.
 pub(crate) fn forget_released_node(client: &Client, path: &str) {
     let place = Place::ReleasedNode(client.root().to_server(path).into());
     client.with_ledger(|ledger| ledger.places.remove(&place));

@@ -65,7 +65,8 @@ impl NodeSpec<'_> {
     }
 }
 
-/// Creates an ephemeral node in this session, and its missing parents.
+/// Creates an ephemeral node in this session, and its missing parents. Returns a guard that deletes
+/// the node when dropped.
 ///
 /// # Errors
 ///
@@ -87,11 +88,11 @@ pub(crate) async fn create_followed_by(
     spec: &NodeSpec<'_>,
     on_resend: &(dyn Fn() + Sync),
 ) -> Result<OwnNode, Error> {
-    let path = child(spec.parent, spec.prefix);
-    // The guard comes first, so that a cancelled call leaves no node. It gets its path later.
+    let path_prefix = child(spec.parent, spec.prefix);
+    // Make the guard first, so that a cancelled call leaves no node. It gets its path later.
     let mut guard = OwnNode::before_create(client, session, String::new(), spec.node_to_delete());
     let container = UnusedContainer::new(client, spec.parent, spec.has_outer_container);
-    let creator = Creator { client, session, spec, path: &path, container };
+    let creator = Creator { client, session, spec, path_prefix: &path_prefix, container };
     if spec.is_unique {
         creator.create_unique(&mut guard, on_resend).await?;
     } else {
@@ -109,7 +110,7 @@ struct Creator<'a> {
     session: SessionId,
     spec: &'a NodeSpec<'a>,
     /// The requested path: `<parent>/<prefix>`.
-    path: &'a str,
+    path_prefix: &'a str,
     /// Cleans up a newly created parent if the create fails, because servers delete only containers
     /// that have had a child.
     container: UnusedContainer<'a>,
@@ -118,14 +119,10 @@ struct Creator<'a> {
 impl Creator<'_> {
     async fn create_unique(&self, guard: &mut OwnNode, on_resend: &(dyn Fn() + Sync)) -> Result<(), Error> {
         let Self { client, session, spec, .. } = *self;
-        let send = || async {
-            let created = with_parents(|| self.create_parent(), || self.send_unique(on_resend)).await?;
-            // `Some`: no search is needed.
-            Ok(Some(created))
-        };
+        let send = || async { with_parents(|| self.create_parent(), || self.send_unique(on_resend)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // Detects server stalls from here on. After an error, dropping `guard` cleans up instead.
+        // A late create is cleaned up by `tracker` after a success, and by `guard` after an error.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
         // Without a sequence number, a late create has the same name and makes no duplicate.
@@ -137,7 +134,8 @@ impl Creator<'_> {
     }
 
     async fn send_unique(&self, on_resend: &(dyn Fn() + Sync)) -> Result<(String, Stat), Error> {
-        let create = self.client.create(self.path, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
+        let create =
+            self.client.create(self.path_prefix, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let notify_caller = async {
             let is_resend = self.container.was_missing();
             if is_resend {
@@ -154,8 +152,7 @@ impl Creator<'_> {
         let send = || with_parents(|| self.create_parent(), || create_and_reserve(client, session, spec));
         let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
         let (created_path, reservation) = guard.create(send, find).await?;
-        let path_prefix = self.path;
-        guard.set_reserved_path(path_prefix, created_path, reservation);
+        guard.set_reserved_path(self.path_prefix, created_path, reservation);
         // A late create would make a duplicate. This deletes any unreserved node with the prefix,
         // so it must start after this node is reserved.
         guard.remove_if_created_late();
@@ -203,7 +200,8 @@ impl OwnNode {
 /// task awaits the reply, in case this future is not polled promptly. That task normally wins the
 /// race, because a search needs two later replies: a child list and a read.
 ///
-/// Returns `None` if another caller's search reserves the node first, or the client has ended.
+/// Returns `None` if another caller's search reserves the node first, or the client has ended. The
+/// retry loop then searches for an unreserved node, as after a lost reply.
 async fn create_and_reserve(
     client: &Client,
     session: SessionId,
@@ -219,6 +217,6 @@ async fn create_and_reserve(
             owned_client.create(&path, &data).mode(mode).optional_acl(acl.as_deref()).in_session(session).await?;
         Ok(NodeReservation::new(&owned_client, session, stat.czxid).map(|reservation| (path, reservation)))
     };
-    // `None` starts a search. If the client has ended, that search fails with the reason.
+    // If the client has ended, the search that follows fails with the reason.
     poll_in_background(client, Box::pin(create)).await.unwrap_or(Ok(None))
 }

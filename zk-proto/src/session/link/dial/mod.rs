@@ -2,6 +2,9 @@
 //!
 //! The client dials in *rounds*: each server once, in the order of the server list (`rotation`). It
 //! shortens the configured back-off if the session could expire meanwhile.
+//!
+//! `dials_since_stable` counts the dials since a connection last worked for a while. Both the
+//! position in the round and the back-off follow from it.
 
 mod attempt_timeout;
 
@@ -28,8 +31,8 @@ impl<T, W: Clone> Session<T, W> {
         self.cancel_status_probe();
         self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // For a new session, the driver must look the name up again. A stale address could grant
-        // the session in the wrong ensemble.
+        // With no session to resume, the driver must look the name up again. A stale address could
+        // grant a new session in the wrong ensemble.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();
