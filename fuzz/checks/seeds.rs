@@ -29,20 +29,6 @@ pub const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz");
 const SERVER_TARGETS: [&str; 8] =
     ["client_server", "documents", "key_stores", "recipe_values", "recipes", "server", "settings", "tls_link"];
 
-/// Key files in each format, with few key derivation iterations. Some have no MAC, so that
-/// mutations reach the parser of their PKCS #12 bags.
-const KEY_STORES: [&str; 9] = [
-    "generated-ec.pem",
-    "keytool.jks",
-    "trust.jks",
-    "keytool-sha512.p12",
-    "openssl-plain.p12",
-    "openssl-no-mac.p12",
-    "openssl-legacy-no-mac.p12",
-    "pkcs8-md5-des.key",
-    "traditional-aes256.key",
-];
-
 /// Returns the folder with the seeds of a target.
 pub fn corpus_folder(target: &str) -> PathBuf {
     let folder = if SERVER_TARGETS.contains(&target) { "servers/corpus" } else { "corpus" };
@@ -73,6 +59,8 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     add_wire_seeds(&mut add);
     add_text_seeds(&mut add);
     add_document_seeds(&mut add);
+    add_key_store_seeds(&mut add);
+    add_settings_seeds(&mut add);
     add_storage_seeds(&mut add);
     add_random_seeds(&mut add);
     seeds
@@ -80,163 +68,6 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Adds a seed, given its fuzz target, its name and its bytes.
 type AddSeed<'a> = &'a mut dyn FnMut(&str, &str, Vec<u8>);
-
-/// Adds seeds for the targets that read records, frames or TLS from a connection.
-fn add_wire_seeds(add: AddSeed<'_>) {
-    for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
-        for (name, data) in decode_seeds(records) {
-            add(target, &name, data);
-        }
-    }
-    for (name, data) in frame_seeds() {
-        add("frame", name, data);
-    }
-    for (name, data) in server_seeds() {
-        add("server", &name, data);
-    }
-    for (name, data) in tls_seeds() {
-        add("tls_link", name, data);
-    }
-}
-
-/// Adds seeds for the parsers of four-letter word responses, paths, SASL tokens and other text.
-fn add_text_seeds(add: AddSeed<'_>) {
-    for (index, answer) in FOUR_LETTER_WORD_ANSWERS.iter().enumerate() {
-        let (word, text) = answer.split_once(' ').expect("a word and its answer");
-        let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
-        add("admin", &format!("{index:02}-{word}"), [&[to_byte(choice)], text.as_bytes()].concat());
-    }
-    for (index, text) in PATHS.iter().enumerate() {
-        add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
-    }
-    for (index, tokens) in SASL_TOKENS.iter().enumerate() {
-        add(
-            "sasl",
-            &format!("{index:02}"),
-            tokens.iter().flat_map(|token| length_prefixed(token.as_bytes())).collect(),
-        );
-    }
-    for (index, text) in TEXTS.iter().enumerate() {
-        add("text", &format!("{index:02}"), text.as_bytes().to_vec());
-    }
-}
-
-/// Adds documents, key stores and settings.
-fn add_document_seeds(add: AddSeed<'_>) {
-    for (index, (choice, text)) in DOCUMENTS.iter().enumerate() {
-        add("documents", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
-    }
-    // `printf '[1,1,1,1,1,1]' | gzip -n`
-    let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00";
-    add("documents", "gzip", [&[JSON_AND_CODECS], &gzip[..]].concat());
-    for name in KEY_STORES {
-        add("key_stores", &name.replace('.', "-"), FILES[name].clone());
-    }
-    for (index, (choice, text)) in SETTINGS.iter().enumerate() {
-        add("settings", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
-    }
-    let utf_16 = "\u{feff}zookeeper.client.secure=true\r\n".encode_utf16().flat_map(u16::to_le_bytes);
-    add("settings", "utf-16", [PROPERTIES].into_iter().chain(utf_16).collect());
-}
-
-/// Adds transaction logs and snapshots.
-fn add_storage_seeds(add: AddSeed<'_>) {
-    for (index, (name, len)) in STORAGE_FILES.into_iter().enumerate() {
-        let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
-        add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
-    }
-    // Two truncated files. Both end with a length field of almost 2^26, and only three more bytes.
-    let huge_length = &b"\x03\xff\xff\xffabc"[..];
-    // A log: magic, version 2, database id, and then the first record's checksum and length.
-    let checksum = &1_u64.to_be_bytes()[..];
-    add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], checksum, huge_length].concat());
-    // A snapshot: after a similar header come the session count (0_i32), the ACL count (1_i32) and
-    // the first ACL's key (1_i64). `huge_length` is that ACL's number of entries.
-    let counts_and_key = &1_u64.to_be_bytes().repeat(2)[..];
-    let snapshot = [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], counts_and_key, huge_length].concat();
-    add("storage", "snapshot-claims-many", snapshot);
-}
-
-/// Adds seeds for the targets that use their input as a source of random choices.
-///
-/// The offsets 100 and 200 only select different pseudo-random sequences.
-fn add_random_seeds(add: AddSeed<'_>) {
-    for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
-        add("roundtrip", name, [vec![to_byte(index)], small_random_bytes(index, 160)].concat());
-    }
-    for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
-        add("session", &format!("chance-{len}"), random_bytes(index, len));
-        add("client_server", &format!("chance-{len}"), random_bytes(index + 100, len));
-    }
-    // The first byte selects a recipe: one of 8 in `recipe_values`, and one of 28 in `recipes`.
-    for recipe in 0..8 {
-        add(
-            "recipe_values",
-            &format!("{recipe}"),
-            [vec![to_byte(recipe)], small_random_bytes(recipe + 100, 100)].concat(),
-        );
-    }
-    for recipe in 0..28 {
-        add("recipes", &format!("{recipe:02}"), [vec![to_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
-    }
-    for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
-        add("request", &format!("noise-{len}"), small_random_bytes(index + 200, len));
-    }
-}
-
-/// Files of real servers, and how many of their bytes to take. The snapshots are whole. The logs
-/// are cut short, the third within a record.
-const STORAGE_FILES: [(&str, usize); 5] = [
-    ("3.4.13/log.1", 1284),
-    ("3.9.3/log.1", 2456),
-    ("3.9.3/log.1", 1000),
-    ("3.4.13/snapshot.14", 648),
-    ("3.9.3/snapshot.20", 775),
-];
-
-// The first byte of an input of `settings` selects its format.
-const TOML: u8 = 0;
-const PROPERTIES: u8 = 1;
-const JAAS: u8 = 2;
-const ENVIRONMENT: u8 = 3;
-const JSON_SETTINGS: u8 = 4;
-const PASSWORD_TO_ESCAPE: u8 = 5;
-
-const SETTINGS: &[(u8, &str)] = &[
-    (
-        JAAS,
-        "/* a */ Client { org.apache.zookeeper.server.auth.DigestLoginModule required // b\n username=a \
-         password=\"b\\101${/}${{c}}\"; };",
-    ),
-    (
-        JSON_SETTINGS,
-        "{\"servers\": \"a\", \"close_timeout\": \"2s\", \"auth\": [\"a:b\"], \"tls\": {\"key_password\": \
-         \"a\", \"ca\": null}, \"kerberos\": {\"service\": \"a\"}}",
-    ),
-    (
-        JAAS,
-        "Client { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=\"file:/a\" \
-         useTicketCache=true ticketCache=\"b\" principal=\"c@D\"; }; Other { };",
-    ),
-    (PASSWORD_TO_ESCAPE, "a \"b\" \\ c\n\tä"),
-    (
-        PROPERTIES,
-        "# a\nzookeeper.client.secure = true\nzookeeper.ssl.client.enable:true\r\n\
-         zookeeper.ssl.keyStore.password a\\\n b\\u00e4\nzookeeper.ssl.truststore.type=JKS\n\
-         zookeeper.connect=a:1/b\njute.maxbuffer=0x100\nzookeeper.request.timeout=5\n\
-         zookeeper.ssl.endpoint.identification.algorithm=HTTPS\nzookeeper.ssl.ocsp=false\n",
-    ),
-    (
-        TOML,
-        "servers = [\"a:1\", \"b/c\"]\nsession_timeout = \"1m 1.5s\"\ndefault_acl = \"auth::cdrwa\"\nauth \
-         = \"digest:a:b\"\nsasl = \"kerberos:a\"\n[limits]\nsend_frame_bytes = \"4MiB\"\nwatches = 5\n\
-         [tls]\nenabled = true\nversions = \"TLSv1.3\"\nkey_password = { file = \"a\" }\n",
-    ),
-    (
-        ENVIRONMENT,
-        "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n",
-    ),
-];
 
 /// Connect strings, and other texts that are parsed.
 const TEXTS: &[&str] = &[
@@ -290,6 +121,41 @@ const PATHS: &[&str] = &[
     "/\u{e000}\0/\u{7f}",
 ];
 
+/// Tokens that a server sends during a DIGEST-MD5 exchange.
+const SASL_TOKENS: &[&[&str]] = &[
+    &[
+        "realm=\"zk-sasl-md5\",nonce=\"q0/gl8C2aFpXVQ4d\",charset=utf-8,algorithm=md5-sess",
+        "rspauth=b8ee3d2dd1c0a94b07f0b0f3dc3b7a0e",
+    ],
+    &["realm=\"a\\\"b\",realm=c,nonce=\"1\",qop=\"auth,auth-int\",algorithm=md5-sess,maxbuf=2048"],
+    &["nonce=\"1\",nonce=\"2\",algorithm=md5-sess"],
+    &["nonce=\"1\",qop=\"auth-conf\",algorithm=md5-sess"],
+    &[" , ,nonce = \"1\" ,, charset=utf-8,algorithm=md5"],
+    &["", "rspauth="],
+];
+
+/// Adds seeds for the parsers of four-letter word responses, paths, SASL tokens and other text.
+fn add_text_seeds(add: AddSeed<'_>) {
+    for (index, answer) in FOUR_LETTER_WORD_ANSWERS.iter().enumerate() {
+        let (word, text) = answer.split_once(' ').expect("a word and its answer");
+        let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
+        add("admin", &format!("{index:02}-{word}"), [&[to_byte(choice)], text.as_bytes()].concat());
+    }
+    for (index, text) in PATHS.iter().enumerate() {
+        add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
+    }
+    for (index, tokens) in SASL_TOKENS.iter().enumerate() {
+        add(
+            "sasl",
+            &format!("{index:02}"),
+            tokens.iter().flat_map(|token| length_prefixed(token.as_bytes())).collect(),
+        );
+    }
+    for (index, text) in TEXTS.iter().enumerate() {
+        add("text", &format!("{index:02}"), text.as_bytes().to_vec());
+    }
+}
+
 // The first byte of an input of `documents` selects its parser.
 const SERVICE_INSTANCE: u8 = 0;
 const URI_TEMPLATE: u8 = 1;
@@ -340,18 +206,174 @@ XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
     ),
 ];
 
-/// Tokens that a server sends during a DIGEST-MD5 exchange.
-const SASL_TOKENS: &[&[&str]] = &[
-    &[
-        "realm=\"zk-sasl-md5\",nonce=\"q0/gl8C2aFpXVQ4d\",charset=utf-8,algorithm=md5-sess",
-        "rspauth=b8ee3d2dd1c0a94b07f0b0f3dc3b7a0e",
-    ],
-    &["realm=\"a\\\"b\",realm=c,nonce=\"1\",qop=\"auth,auth-int\",algorithm=md5-sess,maxbuf=2048"],
-    &["nonce=\"1\",nonce=\"2\",algorithm=md5-sess"],
-    &["nonce=\"1\",qop=\"auth-conf\",algorithm=md5-sess"],
-    &[" , ,nonce = \"1\" ,, charset=utf-8,algorithm=md5"],
-    &["", "rspauth="],
+fn add_document_seeds(add: AddSeed<'_>) {
+    for (index, (choice, text)) in DOCUMENTS.iter().enumerate() {
+        add("documents", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
+    }
+    // `printf '[1,1,1,1,1,1]' | gzip -n`
+    let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00";
+    add("documents", "gzip", [&[JSON_AND_CODECS], &gzip[..]].concat());
+}
+
+/// Key files in each format, with few key derivation iterations. Some have no MAC, so that
+/// mutations reach the parser of their PKCS #12 bags.
+const KEY_STORES: [&str; 9] = [
+    "generated-ec.pem",
+    "keytool.jks",
+    "trust.jks",
+    "keytool-sha512.p12",
+    "openssl-plain.p12",
+    "openssl-no-mac.p12",
+    "openssl-legacy-no-mac.p12",
+    "pkcs8-md5-des.key",
+    "traditional-aes256.key",
 ];
+
+fn add_key_store_seeds(add: AddSeed<'_>) {
+    for name in KEY_STORES {
+        add("key_stores", &name.replace('.', "-"), FILES[name].clone());
+    }
+}
+
+// The first byte of an input of `settings` selects its format.
+const TOML: u8 = 0;
+const PROPERTIES: u8 = 1;
+const JAAS: u8 = 2;
+const ENVIRONMENT: u8 = 3;
+const JSON_SETTINGS: u8 = 4;
+const PASSWORD_TO_ESCAPE: u8 = 5;
+
+const SETTINGS: &[(u8, &str)] = &[
+    (
+        JAAS,
+        "/* a */ Client { org.apache.zookeeper.server.auth.DigestLoginModule required // b\n username=a \
+         password=\"b\\101${/}${{c}}\"; };",
+    ),
+    (
+        JSON_SETTINGS,
+        "{\"servers\": \"a\", \"close_timeout\": \"2s\", \"auth\": [\"a:b\"], \"tls\": {\"key_password\": \
+         \"a\", \"ca\": null}, \"kerberos\": {\"service\": \"a\"}}",
+    ),
+    (
+        JAAS,
+        "Client { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=\"file:/a\" \
+         useTicketCache=true ticketCache=\"b\" principal=\"c@D\"; }; Other { };",
+    ),
+    (PASSWORD_TO_ESCAPE, "a \"b\" \\ c\n\tä"),
+    (
+        PROPERTIES,
+        "# a\nzookeeper.client.secure = true\nzookeeper.ssl.client.enable:true\r\n\
+         zookeeper.ssl.keyStore.password a\\\n b\\u00e4\nzookeeper.ssl.truststore.type=JKS\n\
+         zookeeper.connect=a:1/b\njute.maxbuffer=0x100\nzookeeper.request.timeout=5\n\
+         zookeeper.ssl.endpoint.identification.algorithm=HTTPS\nzookeeper.ssl.ocsp=false\n",
+    ),
+    (
+        TOML,
+        "servers = [\"a:1\", \"b/c\"]\nsession_timeout = \"1m 1.5s\"\ndefault_acl = \"auth::cdrwa\"\nauth \
+         = \"digest:a:b\"\nsasl = \"kerberos:a\"\n[limits]\nsend_frame_bytes = \"4MiB\"\nwatches = 5\n\
+         [tls]\nenabled = true\nversions = \"TLSv1.3\"\nkey_password = { file = \"a\" }\n",
+    ),
+    (
+        ENVIRONMENT,
+        "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n",
+    ),
+];
+
+fn add_settings_seeds(add: AddSeed<'_>) {
+    for (index, (choice, text)) in SETTINGS.iter().enumerate() {
+        add("settings", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
+    }
+    let utf_16 = "\u{feff}zookeeper.client.secure=true\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    add("settings", "utf-16", [PROPERTIES].into_iter().chain(utf_16).collect());
+}
+
+/// Files of real servers, and how many of their bytes to take. The snapshots are whole. The logs
+/// are cut short, the third within a record.
+const STORAGE_FILES: [(&str, usize); 5] = [
+    ("3.4.13/log.1", 1284),
+    ("3.9.3/log.1", 2456),
+    ("3.9.3/log.1", 1000),
+    ("3.4.13/snapshot.14", 648),
+    ("3.9.3/snapshot.20", 775),
+];
+
+/// Adds transaction logs and snapshots.
+fn add_storage_seeds(add: AddSeed<'_>) {
+    for (index, (name, len)) in STORAGE_FILES.into_iter().enumerate() {
+        let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
+        add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
+    }
+    add("storage", "log-claims-much", truncated_log());
+    add("storage", "snapshot-claims-many", truncated_snapshot());
+}
+
+/// A length field of almost 2^26, followed by only three bytes.
+const HUGE_CLAIM: &[u8] = b"\x03\xff\xff\xffabc";
+
+fn truncated_log() -> Vec<u8> {
+    let mut log = b"ZKLG".to_vec();
+    log.extend(2_i32.to_be_bytes()); // format version
+    log.extend(0_i64.to_be_bytes()); // database id
+    log.extend(1_i64.to_be_bytes()); // the first record's checksum
+    log.extend(HUGE_CLAIM); // its length
+    log
+}
+
+fn truncated_snapshot() -> Vec<u8> {
+    let mut snapshot = b"ZKSN".to_vec();
+    snapshot.extend(2_i32.to_be_bytes()); // format version
+    snapshot.extend((-1_i64).to_be_bytes()); // database id
+    snapshot.extend(0_i32.to_be_bytes()); // session count
+    snapshot.extend(1_i32.to_be_bytes()); // ACL count
+    snapshot.extend(1_i64.to_be_bytes()); // the first ACL's key
+    snapshot.extend(HUGE_CLAIM); // its number of entries
+    snapshot
+}
+
+/// Adds seeds for the targets that use their input as a source of random choices.
+///
+/// The offsets 100 and 200 only select different pseudo-random sequences.
+fn add_random_seeds(add: AddSeed<'_>) {
+    for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
+        add("roundtrip", name, [vec![to_byte(index)], small_random_bytes(index, 160)].concat());
+    }
+    for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
+        add("session", &format!("chance-{len}"), random_bytes(index, len));
+        add("client_server", &format!("chance-{len}"), random_bytes(index + 100, len));
+    }
+    // The first byte selects a recipe: one of 8 in `recipe_values`, and one of 28 in `recipes`.
+    for recipe in 0..8 {
+        add(
+            "recipe_values",
+            &format!("{recipe}"),
+            [vec![to_byte(recipe)], small_random_bytes(recipe + 100, 100)].concat(),
+        );
+    }
+    for recipe in 0..28 {
+        add("recipes", &format!("{recipe:02}"), [vec![to_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
+    }
+    for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
+        add("request", &format!("noise-{len}"), small_random_bytes(index + 200, len));
+    }
+}
+
+/// Adds seeds for the targets that read records, frames or TLS from a connection.
+fn add_wire_seeds(add: AddSeed<'_>) {
+    for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
+        for (name, data) in decode_seeds(records) {
+            add(target, &name, data);
+        }
+    }
+    for (name, data) in frame_seeds() {
+        add("frame", name, data);
+    }
+    for (name, data) in server_seeds() {
+        add("server", &name, data);
+    }
+    for (name, data) in tls_seeds() {
+        add("tls_link", name, data);
+    }
+}
 
 /// Makes seeds for every record: the two longest captured samples, and one with a corrupted length.
 /// The `sync` records, which are a single string, also get invalid UTF-8.
@@ -437,11 +459,10 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
     let requests: Vec<_> = frames().into_iter().filter(|frame| frame.name.ends_with("_request")).collect();
     let mut seeds = Vec::new();
     for (index, chunk) in requests.chunks(12).enumerate() {
-        let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
-        let pieces: Vec<u8> = pieces.flat_map(|frame| step(FRAMED, &frame.body)).collect();
-        // The seeds alternate between the two versions.
-        let version = to_byte(index);
-        seeds.push((format!("captured-{index}"), [vec![version], pieces].concat()));
+        let short_frames = chunk.iter().filter(|frame| frame.body.len() < 256);
+        let steps: Vec<u8> = short_frames.flat_map(|frame| step(FRAMED, &frame.body)).collect();
+        let alternating_version = to_byte(index);
+        seeds.push((format!("captured-{index}"), [vec![alternating_version], steps].concat()));
     }
     let in_halves =
         [&[V3_9][..], &step(RAW_WITHOUT_HANDSHAKE, &[0, 0, 0, 9]), ADVANCE_TIME, &step(RAW_WITHOUT_HANDSHAKE, &[7; 9])]

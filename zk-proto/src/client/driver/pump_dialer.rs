@@ -46,14 +46,12 @@ impl<N: Network> PumpDialer<N> {
         self.connections.dialer.clock.begin_turn(now, &next);
 
         // Start no connection while the pump has work, because it must close the old stream first.
-        let mut has_work = matches!(next, Next::Work);
-        if !has_work {
-            has_work = self.start_wanted_connections(machine, now);
-        }
-        has_work |= self.refuse_plain_text(machine, now);
+        let may_start = !matches!(next, Next::Work);
+        let wants_turn = may_start && self.start_wanted_connections(machine, now);
+        let has_refused = self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
-        has_work |= lookups.needs_another_poll;
-        has_work |= self.poll_dials(pump, machine, now, prepare);
+        let has_dial_ended = self.poll_dials(pump, machine, now, prepare);
+        let has_work = wants_turn || has_refused || lookups.needs_another_poll || has_dial_ended;
 
         match next {
             Next::Wait { timeout, read, write } if !has_work => {
@@ -74,7 +72,7 @@ impl<N: Network> PumpDialer<N> {
 
     /// Starts the connections that the machine wants. Returns whether the loop needs another turn.
     fn start_wanted_connections(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        let Ok(has_started) = self.connections.reconcile(machine, now, |_| {}) else {
+        let Ok(has_started) = self.connections.reconcile(machine, now, |_machine| {}) else {
             // The session has ended, which the next turn reports.
             return true;
         };
@@ -87,7 +85,8 @@ impl<N: Network> PumpDialer<N> {
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }
 
-    /// Records that a connection's server has answered, so its address is no longer dialled last.
+    /// Removes a connection's address from the *silent* ones, which did not answer earlier and are
+    /// therefore dialled last.
     fn mark_address_answered(&mut self, answered: LinkId) {
         let Connections { link, probe, silent_addresses, .. } = &mut self.connections;
         for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.id == answered) {

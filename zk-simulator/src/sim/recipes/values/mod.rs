@@ -99,22 +99,28 @@ impl Task {
             if seen.value.map(|value| Decimal.write(&value)) != data {
                 report("the view's value differs from the committed data");
             }
-        } else if seen.value.is_some() {
-            // The older value need not be `previous.value`: a subscriber can skip views.
-            self.count("seen rejected, with an older value");
-        } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
-            // The view has rejected the data and shows no value, although the previous view had
-            // one. It may forget its last valid value only if the node was absent or empty since.
-            let was_absent_or_empty = self.oracle(|oracle| {
-                // `states` lists a node's states between two zxids, with `None` where it was
-                // absent.
-                let states_between = oracle.states(path, previous.set_by, seen.set_by);
-                states_between.into_iter().any(|node| !node.is_some_and(has_value))
-            });
-            if !was_absent_or_empty {
-                report("the view lost its last valid value when it rejected new data");
-            }
+            return;
         }
+
+        // A view that rejects the current data should still show an older value.
+        match (seen.value, previous) {
+            // That value need not be `previous.value`: a subscriber can skip views.
+            (Some(_), _) => self.count("seen rejected, with an older value"),
+            (None, Some(previous)) if previous.value.is_some() => {
+                let may_forget_value = self.was_ever_absent_or_empty(path, previous.set_by, seen.set_by);
+                if !may_forget_value {
+                    report("the view lost its last valid value when it rejected new data");
+                }
+            }
+            // The previous view had no value to keep.
+            (None, _) => {}
+        }
+    }
+
+    fn was_ever_absent_or_empty(&self, path: &str, from: Zxid, to: Zxid) -> bool {
+        self.oracle(|oracle| {
+            oracle.states(path, from, to).into_iter().any(|node| node.is_none_or(|node| !has_value(node)))
+        })
     }
 
     /// Counts the outcome of a write. If the write was applied, increments `counter` and returns
