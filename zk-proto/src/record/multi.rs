@@ -11,8 +11,8 @@
 //!
 //! A bare error is decoded as [`MultiResult::Error`], and encoded again as it was.
 //!
-//! Requests and replies share their code through two macros: `multi!` defines the sequence, and
-//! `bodies!` the records in it. Both also convert to [`Value`], the untyped form for tools.
+//! Requests and replies share their code through two macros: `bodies!` defines the entries, and
+//! `multi!` their sequence. Both also convert to [`Value`], the untyped form for tools.
 
 use alloc::vec::Vec;
 
@@ -63,90 +63,9 @@ pub struct MultiEntry<B> {
     pub body: B,
 }
 
-/// Defines a multi request or reply: a sequence of entries with bodies of type `$body`. That type
-/// comes from `bodies!`, and also needs a function `from_bare_error`.
-macro_rules! multi {
-    ($(#[$meta:meta])* $name:ident, $wire_name:literal, $body:ident) => {
-        $(#[$meta])*
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct $name {
-            /// The entries.
-            pub entries: Vec<MultiEntry<$body>>,
-            /// The header after the last entry; `done` is true.
-            pub end: MultiHeader,
-        }
-
-        impl Default for $name {
-            fn default() -> Self {
-                Self { entries: Vec::new(), end: MultiHeader::END }
-            }
-        }
-
-        impl Jute for $name {
-            const MIN_BYTES: usize = MultiHeader::MIN_BYTES;
-
-            fn encode(&self, out: &mut Encoder<'_>) {
-                for entry in &self.entries {
-                    entry.header.encode(out);
-                    let is_bare_error = $body::from_bare_error(&entry.header).as_ref() == Some(&entry.body);
-                    if !is_bare_error {
-                        entry.body.encode(out);
-                    }
-                }
-                self.end.encode(out);
-            }
-
-            fn decode(input: &mut Decoder) -> Result<Self, DecodeError> {
-                let mut entries = Vec::new();
-                loop {
-                    let header: MultiHeader = input.get()?;
-                    if header.done {
-                        return Ok(Self { entries, end: header });
-                    }
-                    let body = match $body::from_bare_error(&header) {
-                        Some(body) => body,
-                        None => $body::decode(header.op, input).map_err(|error| error.in_field($wire_name, "entries"))?,
-                    };
-                    entries.push(MultiEntry { header, body });
-                }
-            }
-        }
-
-        impl AsValue for $name {
-            fn to_value(&self) -> Value {
-                let mut entries: Vec<Value> = self.entries.iter().map(MultiEntry::<$body>::to_value).collect();
-                entries.push(Value::Record(alloc::vec![("header", self.end.to_value())]));
-                Value::Record(alloc::vec![("entries", Value::Vector(entries))])
-            }
-
-            fn from_value(value: &Value) -> Result<Self, FromValueError> {
-                let Some(Value::Vector(values)) = value.get("entries") else {
-                    return Err(FromValueError::expected("entries"));
-                };
-                let (end, values) = values.split_last().ok_or_else(|| FromValueError::expected("a last entry"))?;
-                // Decoders stop at `done`, so only the last header may have it.
-                let parse_header = |value: &Value, is_last: bool| {
-                    let header = MultiHeader::from_field(value.get("header"))?;
-                    let expected = "`done` in the last header, and only there";
-                    if header.done == is_last { Ok(header) } else { Err(FromValueError::expected(expected).within("entries")) }
-                };
-                let entry = |value: &Value| {
-                    let header = parse_header(value, false)?;
-                    let body = match $body::from_bare_error(&header) {
-                        Some(body) => body,
-                        None => $body::from_value(header.op, value.get("body"))?,
-                    };
-                    Ok(MultiEntry { header, body })
-                };
-                Ok(Self { entries: values.iter().map(entry).collect::<Result<_, _>>()?, end: parse_header(end, true)? })
-            }
-        }
-    };
-}
-
 /// Defines the enum of an entry's possible records. A variant is written as
 /// `Variant(RecordType = "wire name") = opcodes that select it`. The `else` variant is for opcodes
-/// without a record.
+/// without a record. The enum also needs a function `from_bare_error`.
 macro_rules! bodies {
     (
         $(#[$meta:meta])*
@@ -196,6 +115,15 @@ macro_rules! bodies {
         }
 
         impl MultiEntry<$name> {
+            fn encode(&self, out: &mut Encoder<'_>) {
+                self.header.encode(out);
+                match $name::from_bare_error(&self.header) {
+                    // The header already has the error, so no record follows.
+                    Some(error) if error == self.body => {}
+                    _ => self.body.encode(out),
+                }
+            }
+
             fn to_value(&self) -> Value {
                 let mut fields = alloc::vec![("header", self.header.to_value())];
                 if let Some((record, body)) = self.body.to_value() {
@@ -291,6 +219,84 @@ impl MultiResult {
     fn from_bare_error(header: &MultiHeader) -> Option<Self> {
         header.is_bare_error().then_some(Self::Error(ErrorResponse { err: header.err }))
     }
+}
+
+/// Defines a multi request or reply: a sequence of entries with bodies of type `$body`. That type
+/// comes from `bodies!`.
+macro_rules! multi {
+    ($(#[$meta:meta])* $name:ident, $wire_name:literal, $body:ident) => {
+        $(#[$meta])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct $name {
+            /// The entries.
+            pub entries: Vec<MultiEntry<$body>>,
+            /// The header after the last entry; `done` is true.
+            pub end: MultiHeader,
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self { entries: Vec::new(), end: MultiHeader::END }
+            }
+        }
+
+        impl Jute for $name {
+            const MIN_BYTES: usize = MultiHeader::MIN_BYTES;
+
+            fn encode(&self, out: &mut Encoder<'_>) {
+                for entry in &self.entries {
+                    entry.encode(out);
+                }
+                self.end.encode(out);
+            }
+
+            fn decode(input: &mut Decoder) -> Result<Self, DecodeError> {
+                let mut entries = Vec::new();
+                loop {
+                    let header: MultiHeader = input.get()?;
+                    if header.done {
+                        return Ok(Self { entries, end: header });
+                    }
+                    let body = match $body::from_bare_error(&header) {
+                        Some(body) => body,
+                        None => $body::decode(header.op, input).map_err(|error| error.in_field($wire_name, "entries"))?,
+                    };
+                    entries.push(MultiEntry { header, body });
+                }
+            }
+        }
+
+        impl AsValue for $name {
+            fn to_value(&self) -> Value {
+                let mut entries: Vec<Value> = self.entries.iter().map(MultiEntry::<$body>::to_value).collect();
+                entries.push(Value::Record(alloc::vec![("header", self.end.to_value())]));
+                Value::Record(alloc::vec![("entries", Value::Vector(entries))])
+            }
+
+            fn from_value(value: &Value) -> Result<Self, FromValueError> {
+                let Some(Value::Vector(values)) = value.get("entries") else {
+                    return Err(FromValueError::expected("entries"));
+                };
+                let (end, values) = values.split_last().ok_or_else(|| FromValueError::expected("a last entry"))?;
+                // Decoders stop at `done`, so only the last header may have it.
+                let parse_header = |value: &Value, is_last: bool| {
+                    let header = MultiHeader::from_field(value.get("header"))?;
+                    let expected = "`done` in the last header, and only there";
+                    if header.done == is_last { Ok(header) } else { Err(FromValueError::expected(expected).within("entries")) }
+                };
+                let parse_entry = |value: &Value| {
+                    let header = parse_header(value, false)?;
+                    let body = match $body::from_bare_error(&header) {
+                        Some(body) => body,
+                        None => $body::from_value(header.op, value.get("body"))?,
+                    };
+                    Ok(MultiEntry { header, body })
+                };
+                let entries = values.iter().map(parse_entry).collect::<Result<_, _>>()?;
+                Ok(Self { entries, end: parse_header(end, true)? })
+            }
+        }
+    };
 }
 
 multi! {

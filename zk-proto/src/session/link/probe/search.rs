@@ -36,18 +36,19 @@ impl Search {
     }
 
     fn schedule_next(&mut self, now: Instant, max_pause: Duration) {
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE).min(max_pause);
+        self.pause = (self.pause * 2).min(max_pause);
         self.due = now + self.pause;
     }
 }
 
 impl<T, W: Clone> Session<T, W> {
+    /// Asks one server whether it is read-only, and schedules the next probe.
     pub(in crate::session) fn search_writable(&mut self) {
         let now = self.now;
         let max_pause = self.max_probe_pause();
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.writable_search {
-            search.schedule_next(now, max_pause);
+            search.schedule_next(now, LONGEST_PAUSE.min(max_pause));
         }
         // Without a server to ask, the search stays scheduled, because the server list may change.
         let Some(server) = self.rotation.next_writable_probe() else { return };
@@ -58,13 +59,13 @@ impl<T, W: Clone> Session<T, W> {
         self.probe = Some(Box::new(probe));
     }
 
+    /// Asks one preferred server for its last zxid, and schedules the next probe.
     pub(in crate::session) fn search_preferred(&mut self) {
         let now = self.now;
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.preferred_search {
             // There is no hurry, because the current server keeps the session alive.
-            let max_pause = Duration::MAX;
-            search.schedule_next(now, max_pause);
+            search.schedule_next(now, LONGEST_PAUSE);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
         // A server whose last zxid is older than the session's would refuse the handshake.
@@ -83,14 +84,15 @@ impl<T, W: Clone> Session<T, W> {
             return Duration::MAX;
         }
         // For the leader, the outage began with the last request that is known to have reached it.
-        // If there was none, assume the earliest time, the clock's origin.
+        // If there was none, assume the earliest time.
         let last_confirmed = self.liveness.confirmed();
-        let outage_start = last_confirmed.unwrap_or_default();
-        match TimeLeft::new(identity.timeout, last_confirmed, outage_start, self.now) {
+        let outage_start = last_confirmed.unwrap_or(Instant::ORIGIN);
+        let session_timeout = identity.timeout;
+        match TimeLeft::new(session_timeout, last_confirmed, outage_start, self.now) {
             Some(time_to_expiry) => time_to_expiry.max_probe_pause(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
-            None => identity.timeout / 2,
+            None => session_timeout / 2,
         }
     }
 

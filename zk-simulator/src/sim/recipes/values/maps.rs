@@ -28,32 +28,35 @@ const KEYS: [&str; 3] = ["a", "a/b", "c"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 60;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them. "seen"
-// counts views, "seeded" is `set_if_missing`, "spoilt" is a write of invalid data, and "dropped" is
-// a cancelled write. "newest at rest" means that a view has caught up after the last fault.
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared maps.
     pub struct Maps;
     name: "maps",
     script: Maps,
     counters: [
+        // Views.
         "seen",
         "seen stale",
         "seen rejected, with an older value",
         "seen rejected, without a value",
         counter::ENTRY_LEFT_VIEW,
+        // Writes through the map. "seeded" is `set_if_missing`.
         "seeded",
         "set",
         "set as expected",
         "not set: it was not as expected",
         "removed",
         "removed, with another below it",
+        // The four cases of `change_as_operator`.
         "emptied",
         "deleted",
         "made anew",
         "spoilt",
+        // Writes without a known result. A "dropped" write was cancelled.
         "outcome unknown",
         "dropped",
+        // A view has caught up after the last fault.
         "newest at rest",
     ],
 }
@@ -125,21 +128,25 @@ impl Worker<Maps> {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
                 3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
-                4 => {
-                    let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
-                    self.count_if(is_cancelled, "dropped");
-                }
-                5 | 6 => {
-                    // `remove` cannot delete a node with children. It clears the node's data
-                    // instead, and only then returns a `Stat`.
-                    let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
-                    self.count_if(emptied.is_some(), "removed, with another below it");
-                }
+                4 => self.set_and_cancel(&map, key, new).await,
+                5 | 6 => self.remove_entry(&scope, &map, key).await,
                 _ => self.compare_and_set(&scope, &map, key, new).await,
             }
         };
         // Writes, with random pauses, until fault injection stops or the client has ended.
         self.repeat_then_idle(Pause { max_ms: 800 }, write).await;
+    }
+
+    async fn set_and_cancel(&self, map: &SharedMap<Decimal>, key: &str, new: u64) {
+        let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
+        self.count_if(is_cancelled, "dropped");
+    }
+
+    async fn remove_entry(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str) {
+        // `remove` cannot delete a node with children. It clears the node's data instead, and only
+        // then returns a `Stat`.
+        let emptied = self.count_outcome(scope, "removed", map.remove(key).await).flatten();
+        self.count_if(emptied.is_some(), "removed, with another below it");
     }
 
     /// Writes on the basis of a view that may be outdated. Catches a `compare_and_set` that
@@ -182,15 +189,18 @@ fn is_up_to_date(view: &SharedMapView<u64>, oracle: &Oracle) -> bool {
     !view.is_stale() && viewed.eq(committed)
 }
 
-/// Returns whether the compare-and-set in transaction `replaced_by` was right to succeed. Just
+/// Returns whether the compare-and-set in transaction `write_zxid` was right to succeed. Just
 /// before it, the node must have had the `mzxid` in `expected`, or been absent or empty for `None`.
-fn was_compare_and_set_valid(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
-    let before = Zxid(replaced_by.0 - 1);
+fn was_compare_and_set_valid(oracle: &Oracle, path: &str, write_zxid: Zxid, expected: Option<Zxid>) -> bool {
+    let before = Zxid(write_zxid.0 - 1);
     let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
     let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
+    if is_expected(replaced) {
+        return true;
+    }
     // The server compares only versions. So the write is also valid if the expected node was
-    // replaced by a new one with the same version.
-    let matches_before_recreation =
-        |node: &NodeState| node.czxid != replaced.czxid && node.version == replaced.version && is_expected(node);
-    is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(matches_before_recreation)
+    // deleted, and a new node at its path has reached the same version.
+    let past_states = oracle.states(path, Zxid(0), before).into_iter().flatten();
+    let mut deleted_nodes = past_states.filter(|node| node.czxid != replaced.czxid);
+    deleted_nodes.any(|node| node.version == replaced.version && is_expected(node))
 }
