@@ -1,4 +1,7 @@
 //! The `zk` command-line tool: runs `zk-commands` with the blocking client.
+//!
+//! The closure is a [`zk_commands::BlockOn`]: it blocks until a future completes or a timeout
+//! passes, and need not report which.
 
 use std::process::ExitCode;
 

@@ -12,6 +12,19 @@ use super::Client;
 #[derive(Debug, Default)]
 pub(crate) struct SharedValues(Vec<Weak<dyn Any + Send + Sync>>);
 
+impl SharedValues {
+    fn upgrade_all(&mut self) -> Vec<Arc<dyn Any + Send + Sync>> {
+        self.0.retain(|weak| weak.strong_count() > 0);
+        self.0.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    fn insert_default<T: Any + Default + Send + Sync>(&mut self) -> Arc<T> {
+        let value = Arc::<T>::default();
+        self.0.push(Arc::<T>::downgrade(&value));
+        value
+    }
+}
+
 impl Client {
     /// Returns the value of this type that all handles of the client share. It is created when no
     /// caller has one.
@@ -19,14 +32,10 @@ impl Client {
         // Dropping a value may call the client. So the closure returns all references that it has
         // upgraded, and they are dropped after the lock is released.
         let (value, _upgraded) = self.session_ref.shared.with(|state, _| {
-            let values = &mut state.recipes.shared_values.0;
-            values.retain(|value| value.strong_count() > 0);
-            let upgraded: Vec<_> = values.iter().filter_map(Weak::upgrade).collect();
-            let value = upgraded.iter().find_map(|value| value.clone().downcast().ok()).unwrap_or_else(|| {
-                let new = Arc::<T>::default();
-                values.push(Arc::<T>::downgrade(&new));
-                new
-            });
+            let values = &mut state.recipes.shared_values;
+            let upgraded = values.upgrade_all();
+            let existing = upgraded.iter().find_map(|any| any.clone().downcast::<T>().ok());
+            let value = existing.unwrap_or_else(|| values.insert_default());
             (value, upgraded)
         });
         value

@@ -16,14 +16,9 @@
 //! # Timing
 //!
 //! By default, a client checks one node per `CHECK_INTERVAL_MS`, a sixth of the session timeout.
-//! Its recipes take turns: each lock has its own turn, and all caches share one. For example, with
-//! two locks and any number of caches, each lock is checked every three intervals.
 //!
-//! A recipe also pauses for up to half an interval before it queues for its turn. So if a node is
-//! checked every `n` turns, the tests allow `n + 1` intervals to detect a change.
-//!
-//! * `MAX_DETECTION_MS` is that bound for `n` = 4. Tests in which a request is refused allow twice
-//!   as long, for the retry.
+//! * `MAX_DETECTION_MS` is long enough to detect a change among up to four nodes. Tests in which a
+//!   request is refused allow twice as long, for the retry.
 //! * `DELIVERY_MS` is long enough for requests and events to arrive, and far below an interval.
 
 use crate::{
@@ -246,7 +241,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
 
         // The cache checks children in lexicographic order, in which "99" comes last.
         env.change_without_events(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
-        // The bound of `n + 1` intervals, for `/app` and its 199 children.
+        // One interval for the pause before the first check, and one for each of the 200 nodes.
         env.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
 
         assert_eq!(cache.get("99").unwrap().data, "new");
@@ -300,18 +295,25 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
     }
 }
 
+// The remaining tests cover how often a client checks, and in which order.
+//
+// Its recipes take turns: each lock has its own turn, and all caches share one. For example, with
+// two locks and any number of caches, each lock is checked every three intervals.
+//
+// A recipe also pauses for up to half an interval before it queues for its turn. So if a node is
+// checked every `n` turns, the tests allow `n + 1` intervals to detect a change.
+
 /// Lets the setup's requests arrive, then returns the number of checks in the next `millis` ms.
 ///
-/// `syncs` is the expected number of `sync` requests in that time. Any other request fails the
-/// test, except for pings, which `env.requests()` does not include.
-async fn count_checks(env: &TestEnv, millis: u64, syncs: u64) -> u64 {
+/// Asserts that the only other requests in that time, apart from pings, are the expected syncs.
+async fn count_checks(env: &TestEnv, millis: u64, expected_syncs: u64) -> u64 {
     env.sleep_ms(DELIVERY_MS).await;
     let before = env.requests().len();
     env.sleep_ms(millis).await;
     let requests = env.requests().split_off(before);
     let (checks, others): (Vec<_>, Vec<_>) =
         requests.iter().map(|request| request.op).partition(|op| *op == OpCode::Exists);
-    assert_eq!(others, vec![OpCode::Sync; usize::try_from(syncs).unwrap()]);
+    assert_eq!(others, vec![OpCode::Sync; usize::try_from(expected_syncs).unwrap()]);
     checks.len() as u64
 }
 
@@ -430,8 +432,8 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
             // Recipes pause before their first check. Skip that, to measure the steady rate.
             env.sleep_ms(8_000).await;
 
-            let syncs = 0;
-            let checks = count_checks(env, 10_000, syncs).await;
+            let expected_syncs = 0;
+            let checks = count_checks(env, 10_000, expected_syncs).await;
 
             assert!(expected.contains(&checks), "{checks} with {interval:?}");
         });

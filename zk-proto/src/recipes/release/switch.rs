@@ -4,7 +4,9 @@
 //! sets the pointer to 8 by compare-and-set, and marks the release's own node as published.
 //!
 //! If the reply is lost, the client reads both nodes. Another client may have set the pointer to 9
-//! by then, but the mark on release 8 still proves that the transaction was applied.
+//! by then, but the mark on release 8 still proves that the transaction was applied. If it
+//! was not applied but may still arrive, `conditional::write` resends it. Only one of the two
+//! copies can pass the compare-and-set.
 
 use bytes::Bytes;
 
@@ -104,15 +106,11 @@ impl Store {
             }
         };
         loop {
-            // Calls `send`, then `check` if the reply is lost, and resends if the lost write may
-            // still arrive. `Permanent`: once a resend has changed the pointer, the lost write can
-            // never pass its compare-and-set.
-            let attempt = conditional::write(&self.client, ResendEffect::Permanent, send, check).await?;
-            if matches!(attempt, WriteAttempt::NotApplied) && switch.is_session_usable(&self.client) {
-                // `send` has already backed off if necessary.
-                continue;
+            match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
+                // Retry. `send` has already backed off if necessary.
+                WriteAttempt::NotApplied if switch.is_session_usable(&self.client) => {}
+                attempt => return Ok(attempt),
             }
-            return Ok(attempt);
         }
     }
 
@@ -124,12 +122,12 @@ impl Store {
         ops: &[Op<'_>],
         transmission: Transmission,
     ) -> Result<WriteAttempt, Error> {
-        let current = &*self.paths.current;
+        let pointer_path = &*self.paths.current;
         let set_pointer = match switch.prior_pointer {
-            PriorState::Absent(_) => self.create_op(current, new_data.clone(), CreateMode::Persistent),
+            PriorState::Absent(_) => self.create_op(pointer_path, new_data.clone(), CreateMode::Persistent),
             PriorState::Present { version, .. } => {
                 let version = Version::Exactly(version);
-                Op::SetData(SetData { path: current, data: new_data.clone().into(), version })
+                Op::SetData(SetData { path: pointer_path, data: new_data.clone().into(), version })
             }
         };
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
