@@ -44,11 +44,16 @@ pub(crate) struct Details {
     server: Option<String>,
     /// For commands with two trees: which one failed, such as "source".
     side: Option<&'static str>,
-    /// Set after a lost connection or session, until [`Failure::explain_loss`] has run.
-    needs_loss_cause: bool,
-    /// Whether `message` already has the cause of the loss. Keeps a second call of `explain_loss`
-    /// from repeating the cause.
-    has_loss_cause: bool,
+    loss_cause: LossCause,
+}
+
+/// Whether a message says why the connection or session was lost. The client knows the cause, so
+/// [`Failure::explain_loss`] appends it later.
+#[derive(Clone, Copy, Debug)]
+enum LossCause {
+    NotRequested,
+    Requested,
+    Appended,
 }
 
 /// The exit codes, as `zk --help` lists them.
@@ -84,8 +89,7 @@ impl Failure {
             message: message.to_string(),
             server: None,
             side: None,
-            needs_loss_cause: false,
-            has_loss_cause: false,
+            loss_cause: LossCause::NotRequested,
         }))
     }
 
@@ -119,7 +123,7 @@ impl Failure {
 
     fn caused_by_loss(mut self) -> Self {
         if let Self::Details(details) = &mut self {
-            details.needs_loss_cause = true;
+            details.loss_cause = LossCause::Requested;
         }
         self
     }
@@ -133,15 +137,19 @@ impl Failure {
         // Some commands use two clients. If `server` is set, the failure has already been
         // attributed to one of them, and this client's outage may be unrelated.
         let is_unattributed = details.server.is_none();
-        let is_due_to_outage = is_outage && details.exit == Exit::Connection && is_unattributed;
-        let needs_cause = details.needs_loss_cause || is_due_to_outage;
-        details.needs_loss_cause = false;
-        if !needs_cause || details.has_loss_cause {
+        let needs_cause = match details.loss_cause {
+            LossCause::Requested => true,
+            LossCause::NotRequested => is_outage && details.exit == Exit::Connection && is_unattributed,
+            LossCause::Appended => false,
+        };
+        if !needs_cause {
             return self;
         }
         if let Some(cause) = client.last_loss() {
-            details.has_loss_cause = true;
             details.message = format!("{} ({cause})", details.message);
+            details.loss_cause = LossCause::Appended;
+        } else {
+            details.loss_cause = LossCause::NotRequested;
         }
         self
     }
@@ -200,7 +208,7 @@ impl Failure {
             Self::Silent(code) => return ExitCode::from(code),
             Self::Details(details) => details,
         };
-        let Details { exit, subject, message, server, side, needs_loss_cause: _, has_loss_cause: _ } = *details;
+        let Details { exit, subject, message, server, side, loss_cause: _ } = *details;
         let code = exit as u8;
         let line = SCRIPT_LINE.with_borrow(Clone::clone);
         let position = line.as_ref().map(|(script, number)| format!("{script}, line {number}"));
@@ -215,15 +223,15 @@ impl Failure {
             }
             note_json(&value);
         } else {
-            let subject: String =
+            let prefix: String =
                 position.into_iter().chain(subject).filter(|part| !part.is_empty()).map(|part| part + ": ").collect();
-            let server = match (server, side) {
+            let suffix = match (server, side) {
                 (Some(server), Some(side)) => format!(" (server {server}, {side})"),
                 (Some(server), None) => format!(" (server {server})"),
                 (None, Some(side)) => format!(" ({side})"),
                 (None, None) => String::new(),
             };
-            note(format_args!("zk: {subject}{message}{server}"));
+            note(format_args!("zk: {prefix}{message}{suffix}"));
         }
         ExitCode::from(code)
     }

@@ -1,39 +1,30 @@
-//! A client that submits requests faster than its server answers them.
-//!
-//! A lock stays valid only while the holder's heartbeats get replies, and a server answers in
-//! order. So the *window* limits the requests in flight, and the rest wait in the send queue.
-//!
-//! The window is the sum of two parts:
-//!
-//! * A minimum, by default 32 reads or 512 writes.
-//! * The requests that the server has answered in the last sixteenth of the session timeout. With a
-//!   timeout of 10 s, that is 0.625 s: 62 requests at 100 replies a second.
-//!
-//! The client computes this sum both by *weight*, where a read equals 16 writes, and by *count*,
-//! where all requests are equal. It sends a request only if both limits have room.
-//!
-//! The tests also cover large reads and bursts that lose their connection, the transaction sizes of
-//! `BulkWrites`, and closing with a backlog.
+//! A client that submits requests faster than its server answers them: how it limits them, what
+//! it resends after a disconnect, how it sizes bulk writes, and how it closes with a backlog.
 //!
 //! Tests run against an in-memory server in virtual time. Faults affect only `env.client`.
 //! `run_with_short_session` gives it a session timeout of 10 s.
 
 use crate::prelude::*;
 
-/// Sets a session timeout of 10 s, and the close timeout if there is one.
-fn with_close_timeout(builder: Builder, timeout: Option<Duration>) -> Builder {
-    let builder = builder.session_timeout(10 * SECOND);
-    match timeout {
-        Some(timeout) => builder.close_timeout(timeout),
-        None => builder,
-    }
-}
-
 /// Creates `/t` with `nodes` children.
 async fn create_tree(env: &TestEnv, nodes: usize) {
     let children = (0..nodes).map(|number| Op::create(format!("/t/{number}"), b""));
     env.other_client.multi().create("/t", b"").ops(children).await.unwrap();
 }
+
+// The window
+//
+// A lock stays valid only while the holder's heartbeats get replies, and a server answers in
+// order. So the *window* limits the requests in flight, and the rest wait in the send queue.
+//
+// The window is the sum of two parts:
+//
+// * A minimum, by default 32 reads or 512 writes.
+// * The requests that the server has answered in the last sixteenth of the session timeout. With a
+//   timeout of 10 s, that is 0.625 s: 62 requests at 100 replies a second.
+//
+// The client computes this sum both by *weight*, where a read equals 16 writes, and by *count*,
+// where all requests are equal. It sends a request only if both limits have room.
 
 #[test]
 fn a_busy_holder_keeps_its_lock_only_with_the_window() {
@@ -148,7 +139,7 @@ fn loading_caches_and_a_walk_delay_a_call_by_about_one_window() {
 
         for _ in 0..10 {
             let took = timed(&env, env.client.exists("/")).await;
-            // The window is the minimum of 32 reads plus 62 recent ones (see the header), which
+            // The window is the minimum of 32 reads plus 62 recent ones, which
             // take 1 s. The whole backlog takes 30 s or more.
             assert!(took <= SECOND * 3 / 2, "{took:?}");
         }
@@ -179,6 +170,62 @@ fn a_walk_times_out_only_when_replies_stop() {
         assert_eq!(took, SECOND);
     });
 }
+
+#[test]
+fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
+    // The burst takes 100 s, but a heartbeat waits only behind about `16 * min_window` writes. That
+    // is within the session timeout in both cases: 512 / 80 = 6.4 s, and 64 / 20 = 3.2 s.
+    for (rate, min_window) in [(80, 32), (20, 4)] {
+        let mut limits = zk_proto::Limits::default();
+        limits.min_in_flight_requests = min_window;
+        run_with(
+            |builder| builder.session_timeout(10 * SECOND).limits(limits),
+            async |env| {
+                let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+                env.limit_replies_per_second(rate);
+
+                for write in Vec::from_iter((0..rate * 100).map(|_| env.client.set_data("/", b"").send())) {
+                    write.await.unwrap();
+                }
+
+                assert_eq!(held.status(), LockStatus::Held, "at {rate} a second");
+            },
+        );
+    }
+}
+
+/// The client submits 300 writes a second, each with a timeout of 2 s. The server handles only 250.
+#[test]
+fn low_limits_shed_the_load_that_a_server_cannot_take() {
+    let mut low = zk_proto::Limits::default();
+    low.in_flight_requests = 200;
+    low.backlog_requests = 100;
+    // Counts the successes among the last 1,500 writes (5 s). With the default limits, the backlog
+    // grows by 50 writes a second, until every write waits longer than its timeout. With low
+    // limits, the excess writes fail without being sent, and the others succeed: about 5 × 250.
+    for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
+        run_with(
+            |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
+            async |env| {
+                env.limit_replies_per_second(250);
+                let mut writes = Vec::new();
+                // Three writes every 10 ms for 20 s: 6,000 in total.
+                for _ in 0..2_000 {
+                    writes.extend((0..3).map(|_| env.client.set_data("/", b"").send()));
+                    env.sleep_ms(10).await;
+                }
+
+                let mut succeeded = 0;
+                for write in writes.split_off(writes.len() - 1_500) {
+                    succeeded += usize::from(write.await.is_ok());
+                }
+                assert!(successes.contains(&succeeded), "{succeeded} writes of the last 5 s");
+            },
+        );
+    }
+}
+
+// Requests that lose their connection
 
 /// A huge reply may itself cause a disconnect. So before the client resends a lost `multi_read`, it
 /// checks the sizes of the nodes.
@@ -249,63 +296,11 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
     });
 }
 
-#[test]
-fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
-    // The burst takes 100 s, but a heartbeat waits only behind about `16 * min_window` writes. That
-    // is within the session timeout in both cases: 512 / 80 = 6.4 s, and 64 / 20 = 3.2 s.
-    for (rate, min_window) in [(80, 32), (20, 4)] {
-        let mut limits = zk_proto::Limits::default();
-        limits.min_in_flight_requests = min_window;
-        run_with(
-            |builder| builder.session_timeout(10 * SECOND).limits(limits),
-            async |env| {
-                let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
-                env.limit_replies_per_second(rate);
+// Bulk writes
+//
+// Servers keep a fixed number of recent transactions in memory. To lower their average size,
+// `BulkWrites` follows large transactions with *padding*: tiny transactions of a single `check`.
 
-                for write in Vec::from_iter((0..rate * 100).map(|_| env.client.set_data("/", b"").send())) {
-                    write.await.unwrap();
-                }
-
-                assert_eq!(held.status(), LockStatus::Held, "at {rate} a second");
-            },
-        );
-    }
-}
-
-/// The client submits 300 writes a second, each with a timeout of 2 s. The server handles only 250.
-#[test]
-fn low_limits_shed_the_load_that_a_server_cannot_take() {
-    let mut low = zk_proto::Limits::default();
-    low.in_flight_requests = 200;
-    low.backlog_requests = 100;
-    // Counts the successes among the last 1,500 writes (5 s). With the default limits, the backlog
-    // grows by 50 writes a second, until every write waits longer than its timeout. With low
-    // limits, the excess writes fail without being sent, and the others succeed: about 5 × 250.
-    for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
-        run_with(
-            |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
-            async |env| {
-                env.limit_replies_per_second(250);
-                let mut writes = Vec::new();
-                // Three writes every 10 ms for 20 s: 6,000 in total.
-                for _ in 0..2_000 {
-                    writes.extend((0..3).map(|_| env.client.set_data("/", b"").send()));
-                    env.sleep_ms(10).await;
-                }
-
-                let mut succeeded = 0;
-                for write in writes.split_off(writes.len() - 1_500) {
-                    succeeded += usize::from(write.await.is_ok());
-                }
-                assert!(successes.contains(&succeeded), "{succeeded} writes of the last 5 s");
-            },
-        );
-    }
-}
-
-/// Servers keep a fixed number of recent transactions in memory. To lower their average size,
-/// `BulkWrites` follows large transactions with *padding*: tiny transactions of a single `check`.
-///
 /// A `check` needs read permission, and a refused one would appear as a failure in the server's
 /// audit log. So the padding must check a node that every user may read.
 #[test]
@@ -328,7 +323,7 @@ fn bulk_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() {
     });
 }
 
-/// 64 KiB is the average that the padding (see the previous test) aims for.
+/// 64 KiB is the average that the padding aims for.
 #[test]
 fn bulk_writes_average_64_kib_a_transaction() {
     run(async |env| {
@@ -347,6 +342,17 @@ fn bulk_writes_average_64_kib_a_transaction() {
         // The lower bound is loose. It only rules out far more padding than necessary.
         assert!((48..=64).contains(&average), "{average} KiB");
     });
+}
+
+// Closing with a backlog
+
+/// Sets a session timeout of 10 s, and the close timeout if there is one.
+fn with_close_timeout(builder: Builder, timeout: Option<Duration>) -> Builder {
+    let builder = builder.session_timeout(10 * SECOND);
+    match timeout {
+        Some(timeout) => builder.close_timeout(timeout),
+        None => builder,
+    }
 }
 
 #[test]

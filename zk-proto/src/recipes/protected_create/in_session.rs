@@ -24,6 +24,7 @@ use crate::{
         search,
         session::retry_throttled,
     },
+    record::Acl,
 };
 
 impl ProtectedCreate<'_> {
@@ -31,8 +32,8 @@ impl ProtectedCreate<'_> {
         let (client, request, _) = self.call.parts();
         let client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
-        // Use a plain GUID, because the node outlives its guard. With the tagged GUID of
-        // `new_node_guid`, the client would delete it as an orphan.
+        // The node outlives its guard, so it must not be named by `new_node_guid`: the client
+        // recognizes those names, and deletes such a node if no guard owns it.
         let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
 
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
@@ -48,16 +49,22 @@ impl ProtectedCreate<'_> {
     }
 
     /// Runs steps 1 and 2. Gives up if the create keeps causing disconnects.
-    async fn create_or_find(&self, mut guard: OwnNode, parent: &str, name: &str) -> Result<(OwnNode, Created), Error> {
+    async fn create_or_find(
+        &self,
+        mut guard: OwnNode,
+        parent: &str,
+        unique_name: &str,
+    ) -> Result<(OwnNode, Created), Error> {
         let client = &guard.client().clone();
         let session = guard.session();
-        let requested_path = child(parent, name);
+        let requested_path = child(parent, unique_name);
         let send = |disconnects| self.send(&requested_path, session, disconnects);
-        let find = || find_node(client, session, parent, name);
+        let find = || find_node(client, session, parent, unique_name);
         let created = guard.create_with_loss_limit(send, find).await?;
         Ok((guard, created))
     }
 
+    /// Runs step 3, and hands the node over to the program.
     async fn finish(
         &self,
         tracker: LateWriteTracker,
@@ -72,7 +79,7 @@ impl ProtectedCreate<'_> {
         Ok((path, stat))
     }
 
-    /// Step 3, after the node at `path` was created.
+    /// Handles a create that may still arrive, although the node at `path` already exists.
     async fn handle_late_create(&self, tracker: LateWriteTracker, guard: &OwnNode, unique_name: &str, path: &str) {
         let (_, request, _) = self.call.parts();
         if request.mode.is_sequential() {
@@ -95,17 +102,12 @@ impl ProtectedCreate<'_> {
     /// requests as internal.
     async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
         let (client, request, timeout) = self.call.parts();
-        // The client may have a function that chooses the default ACL by path. Call it here with
-        // the path that the program asked for, because it does not expect the `_c_<guid>-` prefix.
-        let chosen_acl = match (request.acl, client.default_acl()) {
-            (None, Some(default)) => default.override_for(&client.root().to_server(request.path)),
-            _ => None,
-        };
+        let default_acl = self.default_acl_by_path();
         // The request gets a timeout of its own, besides that of the whole call. If it times
         // out before it is sent, its error says so, and no search for the node is needed.
         let create = || {
             let call = client.create(path, request.data.clone()).mode(request.mode);
-            let call = call.optional_acl(request.acl.or(chosen_acl.as_deref()));
+            let call = call.optional_acl(request.acl.or(default_acl.as_deref()));
             call.timeout(timeout.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
         };
         if !self.creates_parents {
@@ -114,6 +116,16 @@ impl ProtectedCreate<'_> {
         let (parent, _) = split_path(path);
         let create_parents = || ensure_parent_for_call(client, parent, request.acl, self.parents_acl);
         with_parents(create_parents, create).await
+    }
+
+    /// If the call has no ACL, asks the client's function that chooses a default ACL by path. That
+    /// function expects the path that the program asked for, without the `_c_<guid>-` prefix.
+    fn default_acl_by_path(&self) -> Option<Vec<Acl>> {
+        let (client, request, _) = self.call.parts();
+        match (request.acl, client.default_acl()) {
+            (None, Some(default)) => default.override_for(&client.root().to_server(request.path)),
+            _ => None,
+        }
     }
 }
 

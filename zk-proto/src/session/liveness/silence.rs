@@ -1,9 +1,16 @@
 //! Decides when to leave a server that has stopped answering.
 //!
-//! The client needs time to reach another server before the session expires. With a 12 s timeout,
-//! it leaves after 8 s of silence. Guards, such as held locks, *lapse* (count as lost) a safety
-//! *margin* before the session can expire. The default margin is 3 s here, so they lapse at 9 s,
-//! and a client with guards leaves earlier.
+//! The client needs time to reach another server before the session expires. Guards, such as held
+//! locks, *lapse* (count as lost) a safety *margin* before that, so a client with guards leaves
+//! earlier. With a 12 s timeout, the default margin and connects of 0.5 s:
+//!
+//! | silence | event |
+//! |---|---|
+//! | 3 s | the client sends a heartbeat |
+//! | 6 s | it leaves, if it has guards and another address to try |
+//! | 8 s | it leaves otherwise |
+//! | 9 s | guards lapse |
+//! | 12 s | the session may expire |
 
 use core::time::Duration;
 
@@ -20,26 +27,24 @@ impl Liveness {
         Some(at.max(contact.grace_until))
     }
 
-    /// Returns for how long a server may be silent: normally two thirds of the timeout. If the
-    /// margin is 1 s above the default, guards lapse 1 s earlier, so this is 1 s shorter. It cannot
-    /// underflow, because the margin is capped at half the timeout.
+    /// Returns for how long a server may be silent: normally two thirds of the timeout. A margin
+    /// above the default makes guards lapse earlier, and shortens this by the same amount.
     #[inline]
     pub(crate) fn max_silence_nanos(&self) -> u64 {
         let excess_margin = self.capped_margin_nanos().saturating_sub(self.default_margin_nanos());
+        // Cannot underflow: the margin is capped at half the timeout.
         self.timeout_nanos.saturating_mul(2) / 3 - excess_margin
     }
 
     /// Returns when to leave a silent server in order to reach another one before guards are lost.
-    ///
-    /// The move gets twice the duration of the last connect, plus a sixth of the timeout as slack.
-    /// With a 12 s timeout and a 0.5 s connect, the client leaves at 9 - (1 + 2) = 6 s. It always
-    /// waits a third of the timeout (4 s), so that the server can answer the heartbeat sent at 3 s.
     #[inline]
     fn leave_to_save_guards_at(&self, contact: &Contact) -> Option<Instant> {
         if !self.has_guards || !contact.has_other_address {
             return None;
         }
-        let time_to_move = Duration::from_nanos(self.timeout_nanos / 6) + self.connect_time() * 2;
+        let slack = Duration::from_nanos(self.timeout_nanos / 6);
+        let time_to_move = slack + self.connect_time() * 2;
+        // Give the server time to answer the heartbeat, which is sent at a quarter of the timeout.
         let not_before = contact.silent_since().plus_nanos(self.timeout_nanos / 3);
         Some((self.connected_lapse_deadline()? - time_to_move).max(not_before))
     }

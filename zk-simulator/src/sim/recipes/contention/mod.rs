@@ -1,5 +1,5 @@
 //! The workloads of locks and semaphores, and the steps that they share: acquire in a random way,
-//! write to a node that the lock guards, lose or release the guard, and begin again.
+//! write to a node that the lock protects, lose or release the lock, and begin again.
 //!
 //! A `Task` is a handle to a simulated process and its one client. A `Worker` adds the state that
 //! all processes share. The `oracle` is the committed history, and `count` only records coverage.
@@ -50,17 +50,18 @@ enum Parent {
     FirstNonEmpty(&'static [&'static str]),
 }
 
-/// Starts up to `max_tasks` tasks. Each creates the guarded nodes, and then repeats `round`.
+/// Starts up to `max_tasks` tasks. Each creates the `data_nodes`, to which holders write, and then
+/// repeats `round`.
 fn spawn_contenders<S: 'static>(
     worker: &Worker<S>,
     max_tasks: usize,
-    guarded: &'static [&'static str],
+    data_nodes: &'static [&'static str],
     round: impl AsyncFn(&Worker<S>) + Copy + 'static,
 ) {
     for _ in 0..worker.between(1, max_tasks) {
         let contender = worker.clone();
         worker.spawn(async move {
-            contender.create_empty_nodes(guarded).await;
+            contender.create_empty_nodes(data_nodes).await;
             // Repeats until faults end. The client then stays open, because closing it would delete
             // any leaked ephemeral nodes before `check_all_free` could find them.
             contender.repeat_then_idle(Pause { max_ms: 500 }, async || round(&contender).await).await;
@@ -73,13 +74,13 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
     check_none_left(parents.iter().flat_map(|parent| oracle.children(parent)), "no client holds or waits")
 }
 
-/// # Locks and semaphores
 impl Task {
     /// Draws a way to acquire. Five of eight attempts wait without a time limit.
     fn draw_attempt(&self, max_polls_before_cancel: usize) -> Attempt {
         self.draw_plan(WaitWeights { undisturbed: 5, with_deletion: 0 }, max_polls_before_cancel).attempt
     }
 
+    /// Draws a way to acquire, and whether an operator disturbs it.
     fn draw_plan(&self, weights: WaitWeights, max_polls_before_cancel: usize) -> AcquirePlan {
         // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with a deletion come next,
         // and the undisturbed ones last.
@@ -94,7 +95,11 @@ impl Task {
         AcquirePlan { attempt, with_deletion: deletion_draws.contains(&draw) }
     }
 
-    /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
+    /// Awaits `call`, and returns its guard. Returns `None` if the recipe was busy, or the call
+    /// timed out, was cancelled or failed.
+    ///
+    /// `call` must use the recipe's method for `attempt`, such as `try_acquire` for `Try`. Only the
+    /// cancelling of `Attempt::Cancel` is done here.
     ///
     /// An error must be explained by a fault, such as a refusal in the subtrees at `roots`. A
     /// lock's `Error` converts to `SemaphoreError::Client`, so this works for locks too.
@@ -112,16 +117,21 @@ impl Task {
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
         // Records the paths and the start time, so that `check_error` can find the call's refusals.
         let scope = self.call_scope(roots);
-        let (failure_counter, max_polls) = match attempt {
-            Attempt::Try => (counter::TRY_GOT_NOTHING, NO_POLL_LIMIT),
-            Attempt::Timeout(_) | Attempt::Wait => (counter::TIMED_OUT, NO_POLL_LIMIT),
-            Attempt::Cancel(polls) => (counter::ACQUIRE_CANCELLED, polls),
+        let max_polls = match attempt {
+            Attempt::Cancel(polls) => polls,
+            Attempt::Try | Attempt::Timeout(_) | Attempt::Wait => NO_POLL_LIMIT,
+        };
+        let no_guard_counter = match attempt {
+            Attempt::Try => counter::TRY_GOT_NOTHING,
+            // A `Wait` ends with a guard or an error, so it is never counted.
+            Attempt::Timeout(_) | Attempt::Wait => counter::TIMED_OUT,
+            Attempt::Cancel(_) => counter::ACQUIRE_CANCELLED,
         };
         // A cancelled call counts as one that got no guard.
         let outcome = cancel_after_polls(call, max_polls).await.unwrap_or(Ok(None));
         match outcome.map_err(E::into) {
             Ok(Some(guard)) => return Some(guard),
-            Ok(None) => self.count(failure_counter),
+            Ok(None) => self.count(no_guard_counter),
             Err(SemaphoreError::Client(Error::SessionChanged)) if stays_in_session => {
                 self.count(counter::ACQUIRE_ENDED_WITH_SESSION)
             }
@@ -131,7 +141,7 @@ impl Task {
         None
     }
 
-    /// Drops or releases `guard`, at random. `roots` means the same as for `await_attempt`.
+    /// Drops or releases `guard`, at random. A refusal in the subtrees at `roots` excuses an error.
     async fn drop_or_release<G>(&self, roots: &[&str], guard: G, release: impl AsyncFnOnce(G) -> Result<(), Error>) {
         if self.once_in(2) {
             drop(guard);

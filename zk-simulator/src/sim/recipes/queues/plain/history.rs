@@ -10,6 +10,9 @@
 //!
 //! An `exact` take also creates a *receipt* node, from which it learns its outcome if the reply is
 //! lost. Putting the item back deletes the receipt.
+//!
+//! The [`Ledger`] and `check_taken` find lost and duplicated items. `check_priority_order` and
+//! [`FifoOrder`] find reordered ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,17 +90,6 @@ pub(super) enum CancelledTake {
     PutsItemBack,
     /// The take was dropped, and did not have the `exact` option.
     MayLoseItem,
-}
-
-/// The state at the start of a take.
-#[derive(Clone, Copy)]
-pub(super) struct TakeStart {
-    /// The ensemble's last transaction.
-    pub(super) last_committed: Zxid,
-    /// The last zxid that the client had seen, which may be older.
-    pub(super) last_seen_by_client: Zxid,
-    /// How many sessions the process had started, including the current one.
-    pub(super) session_count: usize,
 }
 
 /// What the clients have reported, and the deletions that the committed history has shown so far.
@@ -180,13 +172,16 @@ impl Ledger {
         })
     }
 
+    fn reported_takes(&self) -> impl Iterator<Item = ReportedTake<'_>> {
+        self.taken_by.iter().map(|(entry, &process)| ReportedTake { entry, process })
+    }
+
     fn check_takes_match_deletions(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
-        for (entry, process) in &self.taken_by {
-            let is_deleted = self
-                .deleted_by
-                .iter()
-                .any(|(deleted, deleter)| take_explains_deletion(processes, entry, *process, deleted, *deleter));
-            ensure(is_deleted, "taken", || format!("P{process} reports taking {entry:?}, but never deleted it"))?;
+        for take in self.reported_takes() {
+            let is_deleted = self.deleted_by.iter().any(|(entry, session)| take.explains(entry, *session, processes));
+            ensure(is_deleted, "taken", || {
+                format!("P{} reports taking {:?}, but never deleted it", take.process, take.entry)
+            })?;
         }
         for (entry, session) in &self.deleted_by {
             let is_explained = self.is_deletion_explained(processes, entry, *session, oracle);
@@ -217,11 +212,7 @@ impl Ledger {
         session: SessionId,
         oracle: &Oracle,
     ) -> bool {
-        let is_taken = self
-            .taken_by
-            .iter()
-            .any(|(taken, process)| take_explains_deletion(processes, taken, *process, entry, session));
-        is_taken
+        self.reported_takes().any(|take| take.explains(entry, session, processes))
             || self.maybe_taken.iter().any(|taken| entry.is_same_or_recreated(taken))
             || self.operator_deletes.contains(&*entry.path)
             || entry.was_put_back(oracle)
@@ -241,16 +232,17 @@ impl Ledger {
     }
 }
 
-/// Returns whether a reported take (`process` got `taken`) matches a committed deletion (session
-/// `deleter` removed `deleted`).
-fn take_explains_deletion(
-    processes: &ProcessRecords,
-    taken: &Entry,
+/// A process's report that it has taken an entry.
+struct ReportedTake<'a> {
+    entry: &'a Entry,
     process: u32,
-    deleted: &Entry,
-    deleter: SessionId,
-) -> bool {
-    deleted.is_same_or_recreated(taken) && processes.sessions_of(process).contains(&deleter)
+}
+
+impl ReportedTake<'_> {
+    /// Returns whether this take explains why `session` has deleted an entry.
+    fn explains(&self, deleted: &Entry, session: SessionId, processes: &ProcessRecords) -> bool {
+        deleted.is_same_or_recreated(self.entry) && processes.sessions_of(self.process).contains(&session)
+    }
 }
 
 fn is_receipt(path: &str) -> bool {
@@ -290,7 +282,20 @@ impl Worker<PlainScript> {
         };
         self.count_if(self.oracle(has_predecessor), "put back");
     }
+}
 
+/// The state at the start of a take.
+#[derive(Clone, Copy)]
+pub(super) struct TakeStart {
+    /// The ensemble's last transaction.
+    pub(super) last_committed: Zxid,
+    /// The last zxid that the client had seen, which may be older.
+    pub(super) last_seen_by_client: Zxid,
+    /// How many sessions the process had started, including the current one.
+    pub(super) session_count: usize,
+}
+
+impl Worker<PlainScript> {
     /// Checks that the take of `item` did not skip a more urgent item. An item counts only if the
     /// same client put it, and it existed throughout the take.
     pub(super) fn check_priority_order(&self, item: &Item, start: TakeStart) {
