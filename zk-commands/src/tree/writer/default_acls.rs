@@ -1,19 +1,21 @@
 //! Chooses the ACL of each new node for which the source has none.
 //!
+//! Commands such as `zk upload` copy a *source* (files, an export or another tree) to a *target
+//! tree* on the server. A [`WritePlan`] lists the nodes to write, parents before their children.
+//!
 //! ZooKeeper does not inherit ACLs. So if `zk upload` created `/secrets/key` with the open ACL,
 //! every client could read it, however well `/secrets` is protected. To prevent that, such a node
 //! gets the first of these that applies:
 //!
-//! 1. A creator-only ACL, if the node is [private](PrivateNodes) and the settings select Kafka's
-//!    default ACL (`zookeeper.set.acl`), which lets all clients read.
-//! 2. The default ACL of the settings.
-//! 3. The ACL of the nearest existing ancestor within the target tree. `--no-acl` disables this
-//!    rule. Inheritance also stops at any node, including that ancestor, that gets an ACL from the
-//!    source.
+//! 1. A creator-only ACL, if the node is *private* and the default ACL is Kafka's, which lets all
+//!    clients read (`zookeeper.set.acl`).
+//! 2. The default ACL in the client settings.
+//! 3. Its parent's ACL, if the parent exists in the target tree and gets no ACL from the source, or
+//!    has itself inherited by this rule. `--no-acl` disables this rule.
 //! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
 //!
-//! A node is *private* if Kafka stores secrets at its path, or if its nearest existing ancestor is
-//! not world-readable.
+//! A node is [private](PrivateNodes) if Kafka stores secrets at its path, or if the nearest
+//! ancestor that exists, or gets an ACL from the source, is not world-readable.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -50,10 +52,7 @@ impl WritePlan<'_> {
         if self.uses_kafka_acl {
             self.protect_private_nodes(parents)?;
         }
-        // Rule 2. If the settings have no default ACL, this leaves `None` for the later rules.
-        for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
-            write.acl.clone_from(&self.default_acl);
-        }
+        self.apply_configured_acl();
         if self.write_options.no_acl {
             return Ok(());
         }
@@ -62,20 +61,7 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Rule 4: warns about the first new node that stays open although the source protects its
-    /// parent.
-    fn warn_of_open_children(&self) {
-        let is_protected = |parent: &&NodeWrite| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
-        let open_nodes = self.writes.iter().filter(|write| is_new_without_acl(write));
-        let mut planned_parents = open_nodes.filter_map(|write| self.write_at(path::parent(&write.path)?));
-        if let Some(parent) = planned_parents.find(is_protected) {
-            // Show the path without the chroot.
-            warn_of_open_nodes_below(self.session.client.root().to_client(&parent.path).unwrap_or(&parent.path));
-        }
-    }
-
-    /// Rule 1: restricts private new nodes to their creator. Kafka's default ACL lets all clients
-    /// read.
+    /// Rule 1: restricts private new nodes to their creator.
     fn protect_private_nodes(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         let new_paths = self.writes.iter().filter(|write| write.is_create()).map(|write| &*write.path);
         // The topmost new nodes: those whose parents exist already.
@@ -84,13 +70,20 @@ impl WritePlan<'_> {
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
         for write in &mut self.writes {
             match &write.acl {
-                // Parents come first. A parent's planned ACL decides if its children are private.
+                // This ACL from the source decides whether the nodes below it are private.
                 Some(acl) if parents.contains_key(&*write.path) => private.record_acl(&write.path, acl),
                 None if write.is_create() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
                 Some(_) | None => {}
             }
         }
         Ok(())
+    }
+
+    /// Rule 2: gives new nodes without an ACL the default of the client settings, if there is one.
+    fn apply_configured_acl(&mut self) {
+        for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
+            write.acl.clone_from(&self.default_acl);
+        }
     }
 
     /// Rule 3: passes the ACLs of existing parents down to new nodes that have none.
@@ -144,6 +137,20 @@ impl WritePlan<'_> {
             }
         }
         Ok(inheritable)
+    }
+
+    /// Rule 4: warns about the first new node that stays open although the source protects its
+    /// parent.
+    fn warn_of_open_children(&self) {
+        for open_node in self.writes.iter().filter(|write| is_new_without_acl(write)) {
+            let Some(parent) = path::parent(&open_node.path).and_then(|path| self.write_at(path)) else { continue };
+            let is_protected = parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
+            if is_protected {
+                let chroot = self.session.client.root();
+                warn_of_open_nodes_below(chroot.to_client(&parent.path).unwrap_or(&parent.path));
+                return;
+            }
+        }
     }
 }
 

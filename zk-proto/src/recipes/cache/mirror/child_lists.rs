@@ -16,41 +16,44 @@ use super::{
 use crate::{path, record::Stat, request::Children};
 
 impl Mirror {
-    /// Applies the child list of the node at `path`. `stat` is that node's, or `None` if the
+    /// Applies the child list of the parent at `path`. `stat` is the parent's, or `None` if the
     /// request asked only for names.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
         // The list may be outdated if a watch event or a resync (a reread of the whole tree) came
-        // while the request was in flight. The request is then resent.
+        // while the request was in flight. It is still the newest known state, so it is used
+        // until the resent request is answered.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
-        let is_unknown_or_recreated = match (self.nodes.get(path), stat) {
+        let stored_czxid = self.nodes.get(path).map(|stored| stored.node.stat.czxid);
+        let is_parent_new = match (stored_czxid, stat) {
             (None, _) => true,
-            (Some(stored), Some(stat)) => stat.czxid != stored.node.stat.czxid,
-            // Recreating the node would have caused an event, and there was none.
+            (Some(czxid), Some(stat)) => stat.czxid != czxid,
+            // Recreating the parent would have caused an event, and there was none.
             (Some(_), None) if is_list_current => false,
             // There is no way to tell, so wait for the next list.
             (Some(_), None) => return,
         };
-        if is_unknown_or_recreated {
-            // A parent must be stored before its children.
-            match stat {
-                // Callers never see the root of a `ChildrenCache`, so its data is not needed.
-                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
-                // Read the node's data first. Its children are then listed again.
-                _ => return self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent),
-            }
+        if is_parent_new && !self.try_store_without_data(path, stat) {
+            // A parent must be stored before its children. Read it, which also lists them again.
+            self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
+            return;
         }
         if is_list_current {
             self.mark_listed(path, stat);
         }
-        self.reconcile_children(path, names, is_unknown_or_recreated, sent);
+        self.reconcile_children(path, names, is_parent_new, sent);
     }
 
-    /// Stores a root whose data is never read. Keeps the children of an earlier root, for
-    /// `reconcile_children` to replace or remove.
-    fn store_hidden_root(&mut self, stat: &Stat) {
+    /// Succeeds only for the root of a `ChildrenCache`, whose data callers never see. Keeps the
+    /// children of an earlier root, for `reconcile_children` to replace or remove.
+    fn try_store_without_data(&mut self, path: &str, stat: Option<&Stat>) -> bool {
+        let Some(stat) = stat else { return false };
+        if !self.scope.is_hidden_root(path) {
+            return false;
+        }
         let node = Arc::new(CachedNode { data: Bytes::new(), stat: *stat });
         let is_visible = false;
         self.nodes.insert(self.scope.root.clone(), StoredNode::new(node, is_visible));
+        true
     }
 
     fn mark_listed(&mut self, path: &str, stat: Option<&Stat>) {

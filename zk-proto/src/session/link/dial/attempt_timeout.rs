@@ -14,10 +14,13 @@
 //!
 //! * Before the session's expiry, each attempt gets a share of the [`TimeLeft`].
 //! * After it, the session survives only if the ensemble was down: a restarted ensemble keeps it
-//!   for one more timeout. For a round to fit into that time, only one *favoured* server gets its
-//!   ordinary limit. The others share a quarter of the timeout: 1.25 s each. The first server is
-//!   favoured in rounds 0 to 3, the second in rounds 4 to 7, the third in rounds 8 to 11, and then
-//!   the first again.
+//!   for one more timeout. For a round to fit into that time, only one *favoured* server gets long
+//!   attempts. The others share a quarter of the timeout: 1.25 s each. The servers take turns, one
+//!   cycle each:
+//!
+//! | rounds | 0 to 3 | 4 to 7 | 8 to 11 | 12 to 15 |
+//! |---|---|---|---|---|
+//! | favoured server | first | second | third | first |
 
 use core::time::Duration;
 
@@ -31,17 +34,11 @@ use crate::session::{
 
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn attempt_timeout(&self) -> Duration {
-        let round = self.current_round();
         if self.config.link_timeout.is_some() {
             // The program has fixed the ordinary limit. The session's state must not alter it.
-            return self.ordinary_attempt_timeout(round);
+            return self.ordinary_attempt_timeout(self.current_round());
         }
-        let Some(identity) = &self.identity else {
-            // There is no session to resume. But an earlier handshake, such as one that reported an
-            // expiry, shows how long connecting takes. Allow 50 % more than that.
-            let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
-            return self.ordinary_attempt_timeout(round).max(minimum);
-        };
+        let Some(identity) = &self.identity else { return self.attempt_timeout_for_new_session() };
         match self.time_left() {
             Some(time_left) => self.attempt_timeout_before_expiry(time_left),
             None => self.attempt_timeout_after_expiry(identity.timeout),
@@ -54,6 +51,12 @@ impl<T, W: Clone> Session<T, W> {
         // helps more than waiting longer.
         let round = if self.rotation.is_current_silent() { round } else { BASE_ROUND };
         timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), round)
+    }
+
+    fn attempt_timeout_for_new_session(&self) -> Duration {
+        // An earlier handshake, if any, shows how long connecting takes. Allow 50 % more than that.
+        let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
+        self.ordinary_attempt_timeout(self.current_round()).max(minimum)
     }
 
     fn attempt_timeout_before_expiry(&self, time_left: TimeLeft) -> Duration {
@@ -93,8 +96,9 @@ impl<T, W: Clone> Session<T, W> {
         position_in_round == favoured_position || is_only_silent_server
     }
 
-    /// Makes the next attempt a long one if the session timeout passed during the last round, and
-    /// all servers are silent. They may be alive, but too slow for the short attempts so far.
+    /// Runs between rounds. If the session timeout passed during the last one and all servers are
+    /// silent, they may be too slow for the short attempts so far. Limits depend on the round, so
+    /// this skips ahead to a round that begins with a long attempt.
     pub(super) fn lengthen_attempt_if_time_ran_out(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_last_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
@@ -104,7 +108,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns a round in which the first server is favoured and has a long limit. With three
-    /// servers, it is favoured again from round 12 on, so after round 1 this returns 13.
+    /// servers, after round 1, that is round 13: the `DOUBLE_ROUND` of the cycle 12 to 15.
     fn later_round_with_long_first_attempt(&self) -> usize {
         let servers = self.rotation.len();
         // No dial is in progress, so all of `dials_since_stable` have finished.

@@ -59,12 +59,13 @@ struct Monitored {
 }
 
 /// What a holder does when its lock is lost.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Reaction {
+    /// Gives up the node, and drops the guard.
     DropGuard,
     /// Learns of the loss without giving up the node, and finishes its work.
     FinishWork,
-    /// Acquires the lock again while it still has the lost guard.
+    /// Gives up the node, and acquires the lock again while it still has the lost guard.
     AcquireAgain,
 }
 
@@ -106,7 +107,8 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
 }
 
 impl Worker<Holding> {
-    /// Acquires the lock of this process, waits until it is lost, and reacts in a random way.
+    /// Acquires the lock of this process, waits until it is lost, and reacts in a random way. One
+    /// holder in five instead works for a fixed time, and does not watch for a loss.
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.process_number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
@@ -131,7 +133,11 @@ impl Worker<Holding> {
     /// Returns `None` if the run reaches its shutdown (`Leaving`) without a loss.
     async fn wait_for_loss(&self, guard: &LockGuard, reaction: Reaction) -> Option<Loss> {
         let lost = async {
-            if reaction == Reaction::FinishWork { wait_for_loss_keeping_node(guard).await } else { guard.lost().await }
+            match reaction {
+                Reaction::FinishWork => wait_for_loss_keeping_node(guard).await,
+                // `lost` gives up the node when it returns.
+                Reaction::DropGuard | Reaction::AcquireAgain => guard.lost().await,
+            }
         };
         until_phase(&self.process, Phase::Leaving, lost).await
     }
@@ -168,7 +174,9 @@ impl Worker<Holding> {
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
             // The outer `None` is an error, and the inner one means that the lock is taken.
             let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
-            return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
+            let is_later_session = second.session() != guard.session();
+            self.require(is_later_session, || format!("holds {} twice", lock.path()));
+            return;
         }
         let node_outlived_loss =
             guard.status() == LockStatus::Lost(Loss::Presumed) && self.committed_tree_has(guard.path());
@@ -199,8 +207,8 @@ impl Worker<Holding> {
         }
     }
 
-    /// Acquires the lock again while the `lost` guard still exists. The client must delete that
-    /// guard's node, or the call would wait behind it forever.
+    /// Acquires the lock again while the `lost` guard still exists. `wait_for_loss` has given up
+    /// its node, so the client must delete it. Otherwise this call would wait behind it forever.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
         // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));
