@@ -32,7 +32,7 @@ type Release = (u8, u8);
 
 /// The operations that not every server supports, sorted by the release that introduced them.
 const OPTIONAL_OPS: [(OpCode, Release); 12] = [
-    (OpCode::Create2, (5, 0)),
+    (OpCode::Create2, (5, 0)), // bit 0
     (OpCode::Reconfig, (5, 0)),
     (OpCode::CheckWatches, (5, 0)),
     (OpCode::RemoveWatches, (5, 0)),
@@ -41,8 +41,8 @@ const OPTIONAL_OPS: [(OpCode, Release); 12] = [
     (OpCode::MultiRead, (6, 0)),
     (OpCode::GetEphemerals, (6, 0)),
     (OpCode::GetAllChildrenNumber, (6, 0)),
-    (OpCode::SetWatches2, (6, 0)),
-    (OpCode::AddWatch, (6, 0)),
+    (OpCode::SetWatches2, (6, 0)), // bit 9
+    (OpCode::AddWatch, (6, 0)),    // bit 10
     (OpCode::WhoAmI, (7, 0)),
 ];
 
@@ -53,9 +53,8 @@ pub(in crate::session) struct OpSet(u16);
 
 impl OpSet {
     pub(in crate::session) const EMPTY: Self = Self(0);
-    /// `create2` has index 0 in `OPTIONAL_OPS`.
     pub(super) const CREATE2: Self = Self(1);
-    /// `setWatches2` and `addWatch`, which have the indices 9 and 10 in `OPTIONAL_OPS`.
+    /// `setWatches2` and `addWatch`: bits 9 and 10.
     pub(super) const PERSISTENT_WATCHES: Self = Self(0b11 << 9);
     /// Recursive watches. They count as unsupported on ClickHouse Keeper, which reports their
     /// events at the watch's own path, whichever descendant changed.
@@ -107,6 +106,11 @@ impl OpSet {
         Self::oldest(count)
     }
 
+    /// Returns the set's operation, if it has exactly one.
+    fn single_op(self) -> Option<OpCode> {
+        OPTIONAL_OPS.into_iter().map(|(op, _)| op).find(|op| bit(*op) == self.0)
+    }
+
     /// Returns the first `count` of [`OPTIONAL_OPS`].
     const fn oldest(count: usize) -> Self {
         Self((1 << count) - 1)
@@ -122,17 +126,17 @@ fn bit(op: OpCode) -> u16 {
 }
 
 /// Guesses what a server does not support after it has failed to decode a multi. The error names no
-/// operation, so the `suspect` is the multi's newest optional operation, if it has one.
-///
-/// The guess is all operations of the suspect's release or later, plus `create2`. A `create2` in
-/// the same multi may be the real cause, and falling back to `create` is harmless.
+/// operation, so `suspect` holds the multi's newest optional operation, or is empty if it has none.
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
-    // Blame only `create2` itself, because "3.5.0 or later" would disable every optional operation.
-    if suspect == OpSet::CREATE2 {
-        return suspect;
+    match suspect.single_op() {
+        // There is no operation to blame.
+        None => suspect,
+        // Blame only `create2`, because "3.5.0 or later" would disable every optional operation.
+        Some(OpCode::Create2) => OpSet::CREATE2,
+        // A `create2` in the same multi may be the real cause, and falling back to `create` is
+        // harmless.
+        Some(op) => OpSet::same_release_or_later(op).union(OpSet::CREATE2),
     }
-    let Some((op, _)) = OPTIONAL_OPS.into_iter().find(|(op, _)| bit(*op) == suspect.0) else { return suspect };
-    OpSet::same_release_or_later(op).union(OpSet::CREATE2)
 }
 
 /// What a connection has shown about its server's capabilities.

@@ -1,6 +1,7 @@
 //! The [`SharedValue`] workload: all clients follow the values, compare-and-set them, write data
 //! that the codec rejects, and delete them. Each view must be a committed state, and views never go
-//! backwards.
+//! backwards. Faults are injected only in the first part of a run. After that, each view must catch
+//! up with the committed node.
 //!
 //! Each simulated process has one client. A `Worker` is one task of a process. The `Oracle` has the
 //! committed history.
@@ -18,29 +19,28 @@ const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 30;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them. "seen"
-// counts views, and "as expected" refers to `compare_and_set`. "seeded" is `set_if_missing`,
-// "spoilt" is a write of invalid data, and "dropped" is a cancelled write. "newest at rest" means
-// that a view has caught up after the last fault.
+// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared values.
     pub struct Values;
     name: "values",
     script: Values,
     counters: [
+        // What a view has shown.
         "seen",
         "seen stale",
         "seen absent",
         "seen rejected, with an older value",
-        "seeded",
-        "set",
-        "set as expected",
-        "not set: it was not as expected",
+
+        "seeded",                          // by `set_if_missing`
+        "set",                             // by `set`
+        "set as expected",                 // by `compare_and_set`
+        "not set: it was not as expected", // by `compare_and_set`
         "deleted",
-        "spoilt",
+        "spoilt",                          // invalid data was written
         "outcome unknown",
-        "dropped",
-        "newest at rest",
+        "dropped",                         // a write was cancelled
+        "newest at rest",                  // a view has caught up after the last fault
     ],
 }
 
@@ -55,26 +55,25 @@ impl Script for Values {
     }
 }
 
+fn has_caught_up(view: &SharedView<u64>, oracle: &Oracle, path: &str) -> bool {
+    let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
+    // `set_by` is the zxid of the write that the view shows, or `None` if the node is absent.
+    view.set_by() == committed_mzxid && !view.is_stale()
+}
+
 impl Worker<Values> {
     /// Subscribes to a value, checks some views, and starts over.
     async fn watch(self, path: &str) {
-        // The simulator injects faults only in the first part of a run. After that, the view must
-        // catch up with the committed node. `set_by` is the zxid of the write that the view shows,
-        // or `None` if the node is absent.
-        let is_newest = |view: &SharedView<u64>, oracle: &Oracle| {
-            let committed_mzxid = oracle.node(path).map(|node| node.mzxid);
-            view.set_by() == committed_mzxid && !view.is_stale()
-        };
         while self.may_start_work() {
             // `Decimal` is the codec, which stores a number as text.
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
-            // An error is acceptable if the simulator injected it into a request in this scope.
+            // The scope lists the paths on which an injected quota or ACL may justify an error.
             let scope = self.call_scope(&[path]);
             let subscriber = Subscriber {
                 current: || value.current(),
                 changed: async |previous| value.changed(previous).await,
                 check_change: |previous, view| self.check_value_view(path, previous, view),
-                is_newest,
+                is_newest: |view: &SharedView<u64>, oracle: &Oracle| has_caught_up(view, oracle, path),
             };
             self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
