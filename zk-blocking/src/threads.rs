@@ -10,15 +10,18 @@ use std::{
 };
 
 /// Runs a blocking function in a new thread, because it may take long and cannot be cancelled.
+///
+/// The thread wakes only the waker of the first poll, so the future must stay in one task. If
+/// `work` panics, the future never completes.
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (sender, receiver) = mpsc::channel();
-    let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let first_waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     thread::Builder::new().name("zk-resolve".into()).spawn(move || {
         // This fails if the future was dropped.
         _ = sender.send(work());
-        waker.wake();
+        first_waker.wake();
     })?;
     poll_fn(move |_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)).await
 }

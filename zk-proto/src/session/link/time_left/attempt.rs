@@ -1,6 +1,9 @@
 //! Divides the time until the session expires among the attempts to reconnect.
 //!
-//! With 6 s to spend and three servers, each attempt gets 1.5 s, which leaves 1.5 s for a retry.
+//! The *budget* is the time `left` until then, minus a safety reserve. The bounds (`MIN_…`,
+//! `MAX_…`) are fractions of the session `timeout`.
+//!
+//! With a 6 s budget and three servers, each attempt gets 1.5 s, which leaves 1.5 s for a retry.
 //! Servers that did not answer their last attempt are *silent*, and together count as one server.
 //! If two of the three are silent, they get 1 s each, the third gets 2 s, and 2 s remain.
 //!
@@ -44,7 +47,7 @@ impl TimeLeft {
 
     fn share_among_servers(&self, candidate: Candidate) -> Duration {
         let Candidate { is_silent, silent_servers, servers } = candidate;
-        // The session can outlive the budget by a server tick, so never let the budget reach 0.
+        // Servers may expire the session late, so never let the budget reach 0.
         let budget = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one to retry.
         let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
@@ -54,8 +57,7 @@ impl TimeLeft {
     }
 
     /// Gives a single server one long attempt, in case it is slow, and keeps time for three short
-    /// retries. That time doubles as the reserve for clock differences, so this uses all the time
-    /// `left` instead of the smaller `budget()`.
+    /// retries. That time doubles as the safety reserve, so this starts from `left`.
     fn share_of_only_server(&self, needed_to_connect: Duration) -> Duration {
         let retry = MIN_ATTEMPT.of(self.timeout).max(needed_to_connect);
         let share = self.left.saturating_sub(retry * 3).max(retry);
@@ -68,10 +70,11 @@ impl TimeLeft {
     /// returns `None`, because the server may just be slow, and is worth the wait.
     fn timeout_for_guards(&self, candidate: Candidate, needed_to_connect: Duration) -> Option<Duration> {
         let left = self.guard_time_left?;
+        let has_answering_server = candidate.silent_servers < candidate.servers;
         let share = if candidate.servers == 1 {
-            left.saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout))
-                .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
-        } else if candidate.is_silent && candidate.silent_servers < candidate.servers {
+            let retry = SINGLE_SERVER_GUARD_RESERVE.of(self.timeout);
+            left.saturating_sub(retry).max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
+        } else if candidate.is_silent && has_answering_server {
             (left / divisor(candidate.servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
         } else {
             return None;

@@ -3,6 +3,9 @@
 //! A [`Tap`] passes frames between one connection and the server. For example, to lose the reply to
 //! a `create`, it forwards the request and sets `is_cut`. From then on it drops the server's
 //! frames, and the cluster closes the connection.
+//!
+//! [`Fault::Outage`] makes the cluster refuse all clients. The struct [`Outage`] serves other
+//! faults, and keeps only one client from reconnecting.
 
 use std::time::Duration;
 
@@ -61,13 +64,11 @@ impl Tap {
     /// Starts a fault, either at a request or at a frame from the server.
     pub(super) fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
         let fault = injection.fault;
-        let Some(GrantedSession { id: session, timeout }) = self.granted else {
-            // Before a client has a session, the only possible fault is `Fault::Outage`.
-            return self.begin_outage(server, now);
+        let GrantedSession { id: session, timeout } = match (fault, self.granted) {
+            // Before a client has a session, an outage is the only possible fault.
+            (Fault::Outage, _) | (_, None) => return self.begin_cluster_outage(server, now),
+            (_, Some(granted)) => granted,
         };
-        if fault == Fault::Outage {
-            return self.begin_outage(server, now);
-        }
         let tick = server.options().tick_time;
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
@@ -102,9 +103,10 @@ impl Tap {
                 self.cut_off_client(Outage { until: expired_at, is_silent: false });
                 self.peer.fault_state().unresumable_session = Some(session);
                 // The server must still have the old session when the client reconnects, which may
-                // be some time after the outage. So postpone its expiry: `renew_session` restarts
-                // the session's timeout at the given time.
-                server.renew_session(session, expired_at + timeout);
+                // be some time after the outage. So postpone its expiry for now. Once the client
+                // has a new session, the tap resets the old one to expire one timeout later.
+                let timeout_restarts_at = expired_at + timeout;
+                server.renew_session(session, timeout_restarts_at);
             }
             Fault::Crashed => {
                 self.peer.lifecycle.end();
@@ -113,8 +115,7 @@ impl Tap {
         }
     }
 
-    /// Cuts the connection, and keeps the client from reconnecting during `outage`. Unlike
-    /// `Fault::Outage`, this affects only one client.
+    /// Cuts the connection, and keeps the client from reconnecting during `outage`.
     fn cut_off_client(&mut self, outage: Outage) {
         self.peer.fault_state().outage = Some(outage);
         self.is_cut = true;
@@ -132,7 +133,7 @@ impl Tap {
 
     /// Starts `Fault::Outage`: the cluster refuses its clients. The server keeps running, and so
     /// expires their sessions.
-    fn begin_outage(&mut self, server: &Server, now: Instant) {
+    fn begin_cluster_outage(&mut self, server: &Server, now: Instant) {
         let timeout = self.longest_session_timeout(server);
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
         self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
