@@ -9,6 +9,9 @@
 //! Step 3 is for servers before 3.9. There, the recursive watch replaces a child or persistent
 //! watch on `/a`, so the server may send no `NodeChildrenChanged`. If it does send one, as its next
 //! event, the session hides that duplicate from persistent watches.
+//!
+//! Step 3 misses children that the session may not read. The `track_*` calls count the reported
+//! changes, so that `child_tracking` can detect the missed ones.
 
 use super::{
     PathKey, Registry, Removal, Watch,
@@ -69,6 +72,7 @@ impl<W: Clone> Registry<W> {
         [removal, parent_removal]
     }
 
+    /// Step 1.
     #[inline]
     fn notify_own_path(
         &mut self,
@@ -93,6 +97,7 @@ impl<W: Clone> Registry<W> {
         self.notify_path(event, key, gets_event, notify)
     }
 
+    /// Step 2.
     fn notify_recursive_watches(&mut self, event: ServerEvent<'_>, notify: &mut impl FnMut(W, WatchedEvent)) {
         // The server may send a path of any depth. Searching all of its ancestors would take time
         // quadratic in its length.
@@ -106,14 +111,14 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    /// Derives a `NodeChildrenChanged` for `server_path` from the creation or deletion of a child.
+    /// Step 3: a child of `parent` was created or deleted.
     fn notify_parent(
         &mut self,
-        server_path: &str,
+        parent: &str,
         zxid: Option<Zxid>,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> Option<Removal> {
-        let key = self.paths.find(server_path)?;
+        let key = self.paths.find(parent)?;
         let record = self.paths.get_mut(key);
         if !record.on_server.contains(List::Recursive) {
             return None;
@@ -135,7 +140,7 @@ impl<W: Clone> Registry<W> {
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
         let kind = WatchedEventKind::NodeChildrenChanged;
-        self.notify_path(ServerEvent { kind, path: &Text::from(server_path), zxid }, key, gets_event, &mut notify)
+        self.notify_path(ServerEvent { kind, path: &Text::from(parent), zxid }, key, gets_event, &mut notify)
     }
 
     /// `key` identifies `event.path`. Passing it saves a lookup for each event.

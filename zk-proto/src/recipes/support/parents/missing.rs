@@ -65,10 +65,11 @@ pub(super) fn create_missing<'a>(
     })
 }
 
-fn mode_at(client: &Client, modes: &[CreateMode], level: usize) -> CreateMode {
-    match modes.get(level) {
+/// Ancestors that `modes` does not list are persistent, except that the client setting
+/// `container_ancestors` makes the ancestors of a container into containers too.
+fn mode_at(client: &Client, modes: &[CreateMode], levels_above_path: usize) -> CreateMode {
+    match modes.get(levels_above_path) {
         Some(mode) => *mode,
-        // Persistent, unless the client has the setting `container_ancestors`.
         None if modes.contains(&CreateMode::Container) => client.ancestor_mode(),
         None => CreateMode::Persistent,
     }
@@ -113,11 +114,11 @@ async fn create_one(
 /// Where a missing node is in the path, which decides its ACL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The node for which the caller gave its ACL.
+    /// The node for which the caller gave its ACL, such as `/chroot/a/b`.
     Target,
-    /// An ancestor of the target, below the chroot.
+    /// An ancestor of the target, below the chroot: `/chroot/a`.
     Ancestor,
-    /// Any other ancestor of the target.
+    /// Any other ancestor of the target: `/chroot`.
     ChrootOrAbove,
 }
 

@@ -12,6 +12,15 @@
 //! * `Fault::Leftover` tells a client that its session has expired, while the session's ephemeral
 //!   nodes remain. `handle_connect_request` makes the reconnect fail. Once the client has a new
 //!   session, `handle_new_session` keeps the old one alive for another timeout.
+//!
+//! The tap also recognizes two kinds of recurring requests:
+//!
+//! * A program may *poll* until a fault ends, for example with `exists` in a loop. The tap counts
+//!   these requests. Above a limit, the [`Link`] delays the replies, so that far fewer requests
+//!   have to be simulated.
+//! * The library sends *periodic* requests on a timer, until the test ends. A fault at the last one
+//!   would leave the test no time to recover. So the tap records them as pings, which do not get
+//!   the faults of ordinary requests.
 
 mod inject;
 
@@ -129,9 +138,7 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
-        // A client may poll until a fault ends, for example with `exists` in a loop. Count such
-        // requests: above a limit, the link delays the replies, so that far fewer requests have to
-        // be simulated.
+
         let has_changed_nodes = recent_changes(server, zxid_before).next().is_some();
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
@@ -236,13 +243,10 @@ impl Tap {
     /// Records a request, and returns the fault to inject there.
     fn record_request(&mut self, server: &Server, mut body: Decoder, is_repeated: bool) -> Option<Injection> {
         let RequestHeader { xid, op } = body.get().ok()?;
-        // Record a periodic request as a ping, so that it does not get the faults of an ordinary
-        // request. Such requests continue until the test ends, and a fault at the last one would
-        // leave the test no time to recover.
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
-        // Only the reply to `pending` is recorded. It stays `None` for a heartbeat, and for a
-        // request that the recording skips.
+        // Only the reply to `pending` is recorded. It stays `None` for a ping, and for a request
+        // that the recording skips.
         self.pending = None;
         let recorded = self.recording.record_request(self.peer.number, context, op, body)?;
         if op != OpCode::Ping {
@@ -274,9 +278,9 @@ impl Tap {
             // The frame may reveal anything that the server has applied so far. ZooKeeper never
             // takes a client back to an older state, so no later fault may hide those changes.
             self.peer.fault_state().last_seen_zxid = server.zxid();
-        }
-        if xid == EVENT_XID && !self.is_cut {
-            return self.recording.record_event(self.peer.number, self.client_context(server), Decoder::new(frame));
+            if xid == EVENT_XID {
+                return self.recording.record_event(self.peer.number, self.client_context(server), Decoder::new(frame));
+            }
         }
         let PendingRequest { op, step, .. } = self.pending.take_if(|request| request.xid == xid)?;
         self.recording.record_reply(step, op, Decoder::new(frame), self.is_cut);
