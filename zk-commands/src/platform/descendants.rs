@@ -17,7 +17,7 @@ use std::{
 };
 
 use rustix::{
-    io::Errno,
+    io::{Errno, retry_on_intr},
     process::{
         Pid, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
         waitid, waitpid,
@@ -71,6 +71,7 @@ impl Descendants {
     pub(crate) fn are_running(&mut self, command: Target) -> bool {
         match self.find_running() {
             Some(running) => !running.is_empty(),
+            // Without `/proc`, check whether the group still exists.
             None => command.own_group().is_some_and(|group| test_kill_process_group(group).is_ok()),
         }
     }
@@ -97,10 +98,13 @@ impl Descendants {
     /// Kills all descendants. Call this only after [`are_running`](Self::are_running) has returned
     /// true: the id of an empty process group may be reused.
     pub(crate) fn kill(&mut self, command: Target) {
-        match (self.find_running(), command.own_group()) {
-            (Some(running), _) => running.iter().for_each(|process| process.send(StopSignal::Kill)),
-            (None, Some(group)) => _ = kill_process_group(group, StopSignal::Kill.signal()),
-            (None, None) => {}
+        if let Some(running) = self.find_running() {
+            for process in running {
+                process.send(StopSignal::Kill);
+            }
+        } else if let Some(group) = command.own_group() {
+            // Without `/proc`, only the group is known.
+            _ = kill_process_group(group, StopSignal::Kill.signal());
         }
     }
 
@@ -158,26 +162,31 @@ fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Ve
 pub(crate) fn wait_until_exited(child: &mut Child) {
     let id = Pid::from_child(child);
     reap_orphans_while_running(id);
-    while matches!(waitid(WaitId::Pid(id), exit_without_reaping()), Err(Errno::INTR)) {}
+    _ = wait_for_exit(&WaitId::Pid(id));
 }
 
 /// Returns when `command` has exited, or earlier if an orphan cannot be reaped.
 fn reap_orphans_while_running(command: Pid) {
-    let is_command_running =
-        || matches!(waitid(WaitId::Pid(command), exit_without_reaping() | WaitIdOptions::NOHANG), Ok(None));
-    loop {
-        let has_orphan_exited = match waitid(WaitId::All, exit_without_reaping()) {
-            // Some child has exited. If the command is still running, that child was an orphan.
-            Ok(_) => is_command_running(),
-            Err(Errno::INTR) => continue,
-            Err(_) => return,
-        };
-        if !has_orphan_exited || !reap_children_except(command) {
+    // While the command is running, a child that exits is an orphan.
+    while wait_for_exit(&WaitId::All).is_ok() && is_running(command) {
+        let has_reaped = reap_children_except(command);
+        if !has_reaped {
             return;
         }
         // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.
         thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// Blocks until one of `children` has exited. Does not reap it.
+fn wait_for_exit(children: &WaitId<'_>) -> Result<(), Errno> {
+    retry_on_intr(|| waitid(children.clone(), exit_without_reaping()))?;
+    Ok(())
+}
+
+fn is_running(child: Pid) -> bool {
+    let exit_status = waitid(WaitId::Pid(child), exit_without_reaping() | WaitIdOptions::NOHANG);
+    matches!(exit_status, Ok(None))
 }
 
 fn exit_without_reaping() -> WaitIdOptions {

@@ -31,10 +31,11 @@ fn connected_with(confirmed_by: ConfirmedBy, margin: Option<u64>, round_trip: u6
     config.validity_margin = margin.map(Duration::from_millis);
     let mut liveness = Liveness::new(&config);
     let request_sent = at(0);
-    let last_heard = at(round_trip);
-    // Confirm the session at time 0, even if `confirmed_by` would not.
+    let response_received = at(round_trip);
+    let connect_time = Duration::from_millis(2 * round_trip);
+    // Every test starts with a session confirmed at time 0. Its own rule applies afterwards.
     liveness.handle_handshake(request_sent, ConfirmedBy::AnyReply);
-    liveness.handle_ready(Contact::new(confirmed_by, request_sent, last_heard), Duration::from_millis(2 * round_trip));
+    liveness.handle_ready(Contact::new(confirmed_by, request_sent, response_received), connect_time);
     liveness
 }
 
@@ -59,12 +60,11 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         Case { before: AnyReply, message: Read, error: NoNode, confirms: true, after: AnyReply },
         Case { before: AnyReply, message: Write, error: SessionMoved, confirms: false, after: AnyReply },
         Case { before: AnyReply, message: Ping, error: SessionExpired, confirms: false, after: AnyReply },
-        // An overloaded server throttles (refuses) a `sync` without asking its leader. If a caller
-        // sent the `sync`, that is an error like any other.
+        // An overloaded server throttles (refuses) a `sync` without asking its leader. For a
+        // caller's `sync`, that reply counts, just as `NoNode` does.
         Case { before: AnyReply, message: Sync, error: ThrottledOp, confirms: true, after: AnyReply },
-        // But the periodic `sync` is there to check that the server has a leader. If it is
-        // throttled, that check is missing, so the rule changes. The new rule applies only from the
-        // next reply on, because the margin is long enough to cover one `sync` interval.
+        // A throttled periodic `sync` has failed to check the leader, so the rule gets stricter.
+        // This one reply still counts: the margin covers one `sync` interval without a check.
         Case { before: AnyReply, message: PeriodicSync, error: ThrottledOp, confirms: true, after: SyncOrWrite },
         // Then replies do not count until a `sync` or a write succeeds, which needs the leader.
         Case { before: SyncOrWrite, message: PeriodicSync, error: ThrottledOp, confirms: false, after: SyncOrWrite },
@@ -102,25 +102,28 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
         round_trip: u64,
         leave_at: u64,
     }
-    // The server is silent after its connect response, which arrives at `round_trip`.
+    // The connect response arrives one round trip after time 0, and then the server is silent.
+    let valid_until = 9_000;
+    let max_silence = 8_000;
+    let min_silence = 4_000;
     let table = [
         // Without guards, the client tolerates 8 s of silence. That leaves a third of the timeout
         // to reconnect.
-        Case { has_guards: false, margin: None, round_trip: 0, leave_at: 8_000 },
-        Case { has_guards: false, margin: None, round_trip: 300, leave_at: 300 + 8_000 },
+        Case { has_guards: false, margin: None, round_trip: 0, leave_at: max_silence },
+        Case { has_guards: false, margin: None, round_trip: 300, leave_at: 300 + max_silence },
         // A holder must have reconnected at 9 s. For that, it reserves a sixth of the timeout
         // (2 s), plus twice the duration of its last connect (two round trips, or 600 ms).
-        Case { has_guards: true, margin: None, round_trip: 0, leave_at: 9_000 - 2_000 },
-        Case { has_guards: true, margin: None, round_trip: 300, leave_at: 9_000 - 2_000 - 2 * 600 },
+        Case { has_guards: true, margin: None, round_trip: 0, leave_at: valid_until - 2_000 },
+        Case { has_guards: true, margin: None, round_trip: 300, leave_at: valid_until - 2_000 - 2 * 600 },
         // With a slow connect or a large margin, that rule would give the server no time to answer
         // the ping sent at 3 s. So a holder always tolerates 4 s of silence, a third of the
         // timeout.
-        Case { has_guards: true, margin: None, round_trip: 1_500, leave_at: 1_500 + 4_000 },
-        Case { has_guards: true, margin: Some(5_000), round_trip: 300, leave_at: 300 + 4_000 },
+        Case { has_guards: true, margin: None, round_trip: 1_500, leave_at: 1_500 + min_silence },
+        Case { has_guards: true, margin: Some(5_000), round_trip: 300, leave_at: 300 + min_silence },
         // A larger margin ends the validity earlier, so even a client without guards leaves
         // earlier. A margin of 11 s is capped at 6 s (half the timeout), which is 3 s more than the
         // default.
-        Case { has_guards: false, margin: Some(11_000), round_trip: 0, leave_at: 8_000 - 3_000 },
+        Case { has_guards: false, margin: Some(11_000), round_trip: 0, leave_at: max_silence - 3_000 },
     ];
     for row @ Case { has_guards, margin, round_trip, leave_at } in table {
         let liveness = Liveness { has_guards, ..connected_with(ConfirmedBy::AnyReply, margin, round_trip) };

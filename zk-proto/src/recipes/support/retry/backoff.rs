@@ -52,6 +52,15 @@ impl Backoff {
         delay
     }
 
+    /// As `next_delay`, but requests that fail together count as one failure.
+    fn next_shared_delay(&mut self, now: Instant) -> Duration {
+        match self.last {
+            // Jitter at most halves a delay, so a request that fails this early is not a retry.
+            Some((began, delay)) if now < began + delay / 2 => delay,
+            _ => self.next_delay(now),
+        }
+    }
+
     pub(crate) fn reset(&mut self) {
         self.last = None;
     }
@@ -64,12 +73,7 @@ pub(crate) fn throttling_delay(client: &Client) -> Duration {
     // The client stores only the `last` field of the shared back-off.
     let delay = client.with_throttle_backoff(|last| {
         let mut backoff = Backoff { last: *last, ..Backoff::THROTTLED };
-        // Jitter at most halves a delay, so a request that is throttled in its first half is not a
-        // retry. It belongs to the same failure, and does not double the delay.
-        let delay = match *last {
-            Some((began, delay)) if now < began + delay / 2 => delay,
-            _ => backoff.next_delay(now),
-        };
+        let delay = backoff.next_shared_delay(now);
         *last = backoff.last;
         delay
     });
