@@ -38,8 +38,8 @@ pub(super) struct StatusPublisher {
     after_presumed_loss: AfterPresumedLoss,
     /// True until the first loss. Always false for a leader, because the election logs its losses.
     must_log_loss: bool,
-    /// Set while the server refuses to read the node: until when the guard is still valid. It is
-    /// the session's `valid_until` at the first refusal, and stays fixed until a read succeeds.
+    /// When the guard's validity ends if the server keeps refusing to read the node. The first
+    /// refusal sets it to the session's `valid_until`, and a read that finds the node clears it.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     /// The task deletes a surviving node no sooner, so that the holder has time to stop.
@@ -76,7 +76,6 @@ impl StatusPublisher {
             shared.status = status;
             has_changed
         });
-        // In these two states the node may still exist, and block the client's next acquire.
         if matches!(status, LockStatus::InDoubt { .. } | PRESUMED_LOST) {
             self.record_doubt();
         }
@@ -176,11 +175,16 @@ impl StatusPublisher {
         is_final(status, self.after_presumed_loss)
     }
 
-    /// Records that the guard has been in doubt at some time. If the same client then waits behind
-    /// this guard for long, its acquire logs a [warning](super::own_blocker).
+    /// Records that the program may have seen `InDoubt` or `Lost(Presumed)`, even if the guard is
+    /// held again by now. The program may react by acquiring again without dropping the guard,
+    /// whose node may still exist. After a long wait, that acquire [warns](super::own_blocker).
     fn record_doubt(&self) {
-        let was_recorded = self.shared.with(|shared| std::mem::replace(&mut shared.was_ever_in_doubt, true));
-        if !was_recorded && !self.is_election_guard() {
+        let is_first_doubt = self.shared.with(|shared| {
+            let is_first = !shared.was_ever_in_doubt;
+            shared.was_ever_in_doubt = true;
+            is_first
+        });
+        if is_first_doubt && !self.is_election_guard() {
             // An acquire that is already waiting now has to start the timer for that warning.
             wake_waiting_acquires(&self.client);
         }

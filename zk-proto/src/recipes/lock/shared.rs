@@ -4,7 +4,8 @@
 //! *lapses*: no server has answered for so long that the session may have expired.
 //!
 //! The lock's node may survive that, and the holder may still be working. So the task deletes the
-//! node only once the program has *abandoned* it, for example by awaiting `lost`.
+//! node only once the program has [*abandoned*](super::abandoned) it: by awaiting `lost`, or by
+//! learning of the loss and then acquiring the same path with the same client.
 
 use std::sync::{
     Arc,
@@ -31,14 +32,15 @@ pub(super) struct SharedState {
     /// The number of the connection on which a server last confirmed the node. `None` if the client
     /// had no read-write connection when this was recorded.
     pub(super) node_seen_on_connection: Option<u64>,
-    /// The session's latest confirmation at the time when the guard became held.
+    /// The latest time at which the session was known to be alive when the guard became held.
+    /// The session has survived any earlier lapse.
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
     /// Whether the task may delete the node after a presumed loss.
     pub(super) is_abandoned: bool,
-    /// Once this is set, the client's next acquire of the same path abandons the node.
     pub(super) loss_reported: LossReported,
+    /// `None` until this client starts to delete the node.
     pub(super) deleter: Option<Deleter>,
     /// Whether the task has ever found the guard in doubt or presumed lost.
     pub(super) was_ever_in_doubt: bool,
@@ -69,7 +71,6 @@ impl SharedState {
             after_presumed_loss,
             session,
             node_seen_on_connection: validity.connection,
-            // The session has survived any lapse before its latest confirmation.
             ignore_lapses_before: validity.session_confirmed_at,
             is_revoked: false,
             is_abandoned: false,
