@@ -5,27 +5,30 @@ use crate::code::OpCode;
 
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn time_out(&mut self, request: RequestId) {
-        if let Some(removed) = self.dequeue_or_detach(request) {
+        if let Some(queued) = self.dequeue_or_detach(request) {
             // The statistics count the writes that fail without a reply while the client closes.
-            self.count_if_abandoned(removed.op);
+            self.count_if_abandoned(queued.op);
             // The request may have been sent on an earlier connection, and queued for a resend.
-            let sent = if removed.sent { Sent::Perhaps } else { Sent::No };
-            return self.report_time_out(removed.op, removed.tag, sent);
+            let sent = if queued.sent { Sent::Perhaps } else { Sent::No };
+            self.report_time_out(queued.op, queued.tag, sent);
+        } else {
+            self.time_out_in_flight(request);
         }
-        // The request is in flight. Keep its entry, because the reply may still come and set a
-        // watch. Only detach the caller from the request and from that watch.
-        if let Some(entry) = self.phase.in_flight_mut(request) {
-            // The deadline has left the heap, so a late reply need not `release_deadline`.
-            entry.has_timeout = false;
-            let op = entry.op;
-            let watch = entry.watch();
-            let tag = entry.detach_caller().tag;
-            if let Some(watch) = watch {
-                // The registry is allocated with the first watch, so it already exists.
-                self.watches.get_or_create().give_up(watch);
-            }
-            self.report_time_out(op, tag, Sent::Perhaps);
+    }
+
+    /// Detaches the caller from the request and its watch. The entry stays in flight, because the
+    /// reply may still come and set the watch.
+    fn time_out_in_flight(&mut self, request: RequestId) {
+        let Some(entry) = self.phase.in_flight_mut(request) else { return };
+        // The deadline has fired, so a late reply has none to release.
+        entry.has_timeout = false;
+        let op = entry.op;
+        let watch = entry.watch();
+        let tag = entry.detach_caller().tag;
+        if let Some(watch) = watch {
+            self.watches.get_or_create().give_up(watch);
         }
+        self.report_time_out(op, tag, Sent::Perhaps);
     }
 
     /// `tag` identifies the caller. It is `None` if no caller waits for the request.
@@ -37,10 +40,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Discards the deadline of a request that has finished, if it had one.
+    /// Notes that a request has finished. If it `has_timeout`, its deadline is now stale.
     ///
-    /// Deadlines are in a heap, which cannot remove a given entry. So they are pruned lazily, once
-    /// their requests are neither queued nor in flight.
+    /// This needs no request id, because the deadline heap cannot remove a given entry. It lazily
+    /// prunes the deadlines of all requests that are neither queued nor in flight.
     pub(super) fn release_deadline(&mut self, has_timeout: bool) {
         if !has_timeout {
             return;

@@ -8,9 +8,11 @@
 //! Each `ensure_*` function creates one node and everything above it, through [`create_missing`].
 //! They differ in these arguments:
 //!
-//! * [`AclSource`]: whether the caller's ACL was given for one node, or also for those above it.
+//! * [`AclSource`]: which nodes the caller's ACL covers. That is `OneNode`, `AllNodes`, or for a
+//!   `Recipe`, the node and its ancestors below the chroot.
 //! * A list of create modes: first the node's, then its parent's. `&[]` makes all nodes persistent.
-//! * [`Role`]: `Target` if the ACL was given for the node itself, `Ancestor` if for its child.
+//! * [`Role`]: a `Target` gets that ACL unchanged. For an `Ancestor`, the ACL is that of its future
+//!   child, and may need more permissions so that this client can create the child.
 
 mod call;
 mod missing;
@@ -62,7 +64,10 @@ pub(in crate::recipes) async fn ensure_parent_for_call(
     child_acl: Option<&[Acl]>,
     parents_acl: Option<&[Acl]>,
 ) -> Result<(), Error> {
-    let acl_source = parents_acl.map_or(AclSource::OneNode(child_acl), AclSource::AllNodes);
+    let acl_source = match parents_acl {
+        Some(acl) => AclSource::AllNodes(acl),
+        None => AclSource::OneNode(child_acl),
+    };
     create_missing(client, parent, acl_source, &[], Role::Ancestor).await
 }
 
@@ -113,9 +118,8 @@ pub(in crate::recipes) async fn ensure_path_with_mode(
     create_missing(client, path, AclSource::Recipe(acl), &[mode], Role::Target).await
 }
 
-/// Creates `parent` in the given mode, and all missing nodes above it, for a child that has
-/// `child_acl`. The new nodes normally get that ACL too, with more permissions if this client needs
-/// them to create the child.
+/// As [`ensure_path_with_mode`], but the ACL was given for a child of `parent`. The new nodes
+/// normally get it too, with any permissions needed to create the child.
 pub(in crate::recipes) async fn ensure_parent(
     client: &Client,
     parent: &str,

@@ -7,8 +7,9 @@
 //! connection. The session records `create2` as unsupported, reconnects, and resends the request as
 //! a plain `create`. A refused request without such a fallback fails.
 //!
-//! For each connection, `unsupported` holds the operations not to send, and `gate` those that still
-//! need a trial. A request's `required_op` is the operation in it that needs the newest server.
+//! A connection's `unsupported` set holds the operations not to send. Its `gate` keeps writes from
+//! being in flight with a trial. Marking an operation in the gate, either way, ends its trials. A
+//! request's `required_op` is the operation in it that needs the newest server.
 
 use bytes::Bytes;
 
@@ -74,7 +75,7 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
         if restores_watches(&entry) && header.err == ErrorCode::ThrottledOp {
             // The server knows the operation, and is only overloaded. Discard this request, and
-            // send (*replay*) its watches again after a back-off.
+            // send its watches again after a back-off.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
             self.send_queue.release_kept_frame(&entry);
             self.handle_throttled_set_watches(&entry);
@@ -105,7 +106,7 @@ impl<T, W: Clone> Session<T, W> {
         // A resend needs the encoded request, which not every entry keeps.
         let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
         let result = if can_resend && refusal.has_fallback(entry.op) {
-            // The send queue rewrites the request when it sends it.
+            // The send queue rewrites `create2` to `create` when it sends the request.
             entry.sent = None;
             self.send_queue.put_back(entry);
             Ok(())
@@ -149,9 +150,8 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The gate tracks only the server's version, which is new enough for this operation.
+            // The server's version has the operation, but its watch manager rejects it.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
-            // The watch manager still rejects persistent watches, so stop sending them.
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }
     }

@@ -22,6 +22,9 @@ use crate::{
     },
 };
 
+/// Where the error code begins in a reply header, after the xid and the zxid.
+const ERROR_CODE_OFFSET: usize = 12;
+
 impl ServerPair {
     /// Connects a client to both servers. Fails if their responses differ.
     pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
@@ -59,11 +62,13 @@ impl ServerPair {
                 self.expect_real_server_to_close(client, &mut stream)?;
             }
         }
-        self.compare_other_connections()
+        self.compare_closed_connections()
     }
 
-    /// If a session was resumed, both servers must close its previous connection.
-    fn compare_other_connections(&mut self) -> Result<(), Difference> {
+    /// Checks that the real server closes each connection that the in-memory server has closed,
+    /// such as the previous connection of a resumed session.
+    fn compare_closed_connections(&mut self) -> Result<(), Difference> {
+        // The in-memory server's output, including its closes, is what the real one must match.
         let sent_request = None;
         self.queue_expected_output(sent_request);
         self.send_batch_and_compare()
@@ -102,11 +107,11 @@ impl ServerPair {
             RequestedSession::Unknown(id) => (SessionId(*id), zero_password()),
             // There is no session to resume yet, so ask for a new one.
             RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
-            RequestedSession::Existing { number, has_correct_password: knows_password } => {
+            RequestedSession::Existing { number, has_correct_password } => {
                 // A failing test is rerun with steps removed, so this session may never have been
                 // opened. The number then wraps around.
                 let known = credentials_of(&self.sessions[number % self.sessions.len()]);
-                let passwd = if *knows_password { known.passwd.clone() } else { wrong_password() };
+                let passwd = if *has_correct_password { known.passwd.clone() } else { wrong_password() };
                 (known.id, passwd)
             }
         }
@@ -160,15 +165,16 @@ fn decode_response(answer: &Bytes) -> Option<ConnectResponse> {
 
 /// Formats what must be equal in both responses. The passwords differ, so the line has only their
 /// length, and whether they are nonzero.
-fn response_line(answer: Option<&Bytes>, normalizer: &Normalizer) -> String {
-    let Some(answer) = answer else { return "handshake: hung up".into() };
-    // In a reply header, the error code begins at byte 12.
-    let Some(answer) = decode_response(answer) else { return format!("handshake: {:02x?}", &answer[12..]) };
-    let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = answer;
+fn response_line(frame: Option<&Bytes>, normalizer: &Normalizer) -> String {
+    let Some(frame) = frame else { return "handshake: hung up".into() };
+    let Some(response) = decode_response(frame) else {
+        return format!("handshake: {:02x?}", &frame[ERROR_CODE_OFFSET..]);
+    };
+    let ConnectResponse { protocol_version, timeout_ms, session_id, passwd, read_only } = response;
     let session = normalizer.session(session_id.0);
-    let has_correct_password = passwd.as_bytes().iter().any(|byte| *byte != 0);
+    let is_password_nonzero = passwd.as_bytes().iter().any(|byte| *byte != 0);
     format!(
-        "handshake: {protocol_version} {timeout_ms} {session:?} {} {has_correct_password} {read_only:?}",
+        "handshake: {protocol_version} {timeout_ms} {session:?} {} {is_password_nonzero} {read_only:?}",
         passwd.as_bytes().len()
     )
 }
