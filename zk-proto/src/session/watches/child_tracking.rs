@@ -14,8 +14,9 @@
 //! 5. It sets the child watch again, by a `setWatches` with the `pzxid` of the reply. If the child
 //!    list has changed since that zxid, the server fires the watch at once: a *catch-up* event.
 //!
-//! Since 3.9, a server keeps both watches. But the session learns the version only from the first
-//! event with a zxid, so it may have started trackers by then.
+//! ClickHouse Keeper and ZooKeeper since 3.9 keep both watches (`server_keeps_all_kinds`). But the
+//! session recognizes 3.9 only by the first event with a zxid (`events_have_zxid`), so it may have
+//! started trackers by then.
 
 use alloc::sync::Arc;
 
@@ -136,7 +137,7 @@ impl<W: Clone> Registry<W> {
         notify: impl FnMut(W, WatchedEvent),
     ) -> Option<(Arc<str>, Zxid)> {
         let tracker = self.child_trackers.get_mut(&id.path).filter(|tracker| tracker.generation == id.generation)?;
-        let (since, missed_change) = match outcome {
+        let (watch_since, missed_change) = match outcome {
             Ok(stat) => {
                 let missed_change = tracker.has_missed_change(&stat);
                 tracker.baseline = Baseline::Cversion(stat.cversion);
@@ -153,7 +154,7 @@ impl<W: Clone> Registry<W> {
                 return None;
             }
             // Normally `NoAuth`. The session may not read the node, so it is not entitled to
-            // events about its children.
+            // events about its children. Skip the changes so far, and track from `last_zxid`.
             Err(_) => {
                 tracker.baseline = Baseline::Zxid(last_zxid);
                 (last_zxid, false)
@@ -166,9 +167,10 @@ impl<W: Clone> Registry<W> {
         if missed_change {
             self.report_missed_change(id.path, &server_path, notify);
         }
-        Some((server_path, since))
+        Some((server_path, watch_since))
     }
 
+    /// Sends a `NodeChildrenChanged` to the persistent watches on `path`, which stay set.
     fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
         let text = Text::from(server_path);
         let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
@@ -198,7 +200,7 @@ impl<W: Clone> Registry<W> {
         follows_derived_event: bool,
     ) -> PersistentDelivery {
         if self.server_keeps_persistent_watch(path) {
-            // The server sends all events of the persistent watch, so no tracker is needed.
+            // This server replaces no watches and has a persistent one here: no tracker is needed.
             self.child_trackers.remove(&path);
             return self.suppress_if_catch_up(kind, zxid);
         }

@@ -58,15 +58,16 @@ fn list(names: &[&str], stat: Stat) -> Answer {
     Answer::Children(names.iter().copied().collect(), Some(stat))
 }
 
-/// Checks the next read, and answers it. The answer contains only what the read asks for.
-fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) {
+/// Checks the next read, and answers it. Omits a list's `Stat` if the read asks only for names.
+fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, mut reply: Answer) {
     let pending = mirror.take_next_read().expect("a read is queued");
     assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
-    let answer = match (answer, mirror.read_mode(&pending)) {
-        (Answer::Children(names, _), ReadMode::NamesOnly { .. }) => Answer::Children(names, None),
-        (answer, _) => answer,
-    };
-    mirror.handle_answer(pending, answer);
+    if matches!(mirror.read_mode(&pending), ReadMode::NamesOnly { .. }) {
+        if let Answer::Children(_, parent_stat) = &mut reply {
+            *parent_stat = None;
+        }
+    }
+    mirror.handle_answer(pending, reply);
 }
 
 /// Returns the path, `czxid` and `mzxid` of each node that callers see.
@@ -141,16 +142,19 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
-/// Returns a mirror whose resync lacks only the answer for `/r`. That read is queued.
+/// Returns a mirror whose tree was replaced by an empty `/r` during a resync. The resync has found
+/// both descendants gone, and waits only for the queued read of `/r`.
 fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
     // A resync normally queues the root first. Keep a read of it in flight, so that it comes last.
     mirror.queue_read("/r", ReadKind::Node);
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
-    // The tree is deleted, and `/r` alone is recreated.
+
+    // Events report that `/r` is deleted and recreated.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
+
     // The queue holds `/r/a` and `/r/a/b`. Ending the read in flight queues `/r` behind them.
     mirror.handle_answer(in_flight, Answer::Lost);
     for path in ["/r/a", "/r/a/b"] {
@@ -296,7 +300,8 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     let refused = Error::Server(ErrorCode::NoAuth);
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused.clone()));
     assert!(mirror.is_complete());
-    assert_eq!(mirror.errors().iter().map(|(path, error)| (&**path, error)).next(), Some(("/r/b", &refused)));
+    let first_error = mirror.errors().iter().map(|(path, error)| (&**path, error)).next();
+    assert_eq!(first_error, Some(("/r/b", &refused)));
 
     // A retry is refused too. In the next resync `/r/b` is readable, which clears the error.
     mirror.retry_all_refused_reads();
