@@ -133,57 +133,57 @@ pub(crate) fn probe(
 ) -> Result<ServerReport, Failure> {
     let tls = options.tls()?.build()?.filter(|_| server.security != Security::Plain);
     let timeout = options.timeout();
-    let mut report = ServerReport {
-        server: server.clone(),
-        timings: None,
-        certificate_expiry: None,
-        // A placeholder, which every path below overwrites.
-        session: Err(String::new()),
-        status: None,
-        configuration: None,
-        metrics: None,
-        connections_from_here: None,
-        clock: None,
-        unanswered: Vec::new(),
-    };
     let connection = match ServerConnection::open(server, tls.as_ref(), timeout) {
         Ok(connection) => connection,
-        Err(error) => {
-            report.session = Err(error.to_string());
-            return Ok(report);
-        }
+        Err(error) => return Ok(ServerReport::new(server, Err(error.to_string()))),
     };
-    report.timings = Some(connection.timings);
-    report.certificate_expiry = connection.certificates().iter().filter_map(expiry_of).min();
-    let answer = parse_answer(Word::Srvr, connection.query(Word::Srvr));
-    if let Some(Answer::Status(status)) = report.answer_or_record_why(Word::Srvr, answer) {
-        report.status = Some(status);
-    }
+    let timings = connection.timings;
+    let certificate_expiry = connection.certificates().iter().filter_map(expiry_of).min();
+    let srvr = parse_answer(Word::Srvr, connection.query(Word::Srvr));
 
     // `cons` reports when this session connected, by the server's clock. Local times before and
     // after the connect give the clock offset.
     let before = now();
-    match open_session(server, options) {
-        Ok((client, connect_time)) => {
-            let after = now();
-            let session = measure_session(&client, root, options, may_write, connect_time);
-            let answer = query(server, Word::Cons, tls.as_ref(), timeout);
-            if let Some(Answer::Connections(connections)) = report.answer_or_record_why(Word::Cons, answer) {
-                report.record_own_connection(&connections, &client, before, after);
-            }
-            report.session = Ok(session);
-            // If the session does not close in time, the server lets it expire.
-            _ = client.close().wait_timeout(CLOSE_TIMEOUT);
-        }
-        Err(error) => report.session = Err(no_session_reason(error)),
-    }
+    let opened = open_session(server, options);
+    let after = now();
+    let session = match &opened {
+        Ok((client, connect_time)) => Ok(measure_session(client, root, options, may_write, *connect_time)),
+        Err(error) => Err(no_session_reason(error)),
+    };
 
+    let mut report = ServerReport { timings: Some(timings), certificate_expiry, ..ServerReport::new(server, session) };
+    if let Some(Answer::Status(status)) = report.answer_or_record_why(Word::Srvr, srvr) {
+        report.status = Some(status);
+    }
+    if let Ok((client, _)) = opened {
+        let cons = query(server, Word::Cons, tls.as_ref(), timeout);
+        if let Some(Answer::Connections(connections)) = report.answer_or_record_why(Word::Cons, cons) {
+            report.record_own_connection(&connections, &client, before, after);
+        }
+        // If the session does not close in time, the server lets it expire.
+        _ = client.close().wait_timeout(CLOSE_TIMEOUT);
+    }
     report.configuration = report.query_pairs(Word::Conf, tls.as_ref(), timeout);
     report.metrics = report.query_pairs(Word::Mntr, tls.as_ref(), timeout);
     Ok(report)
 }
 
 impl ServerReport {
+    fn new(server: &Server, session: Result<SessionReport, String>) -> Self {
+        Self {
+            server: server.clone(),
+            timings: None,
+            certificate_expiry: None,
+            session,
+            status: None,
+            configuration: None,
+            metrics: None,
+            connections_from_here: None,
+            clock: None,
+            unanswered: Vec::new(),
+        }
+    }
+
     fn query_pairs(&mut self, word: Word, tls: Option<&Tls>, timeout: Duration) -> Option<Pairs> {
         let answer = query(&self.server, word, tls, timeout);
         match self.answer_or_record_why(word, answer)? {
@@ -327,8 +327,8 @@ fn measure(times: usize, mut request: impl FnMut() -> Result<(), Error>) -> Meas
 }
 
 /// Returns why there is no session. The report already contains the server and the duration.
-fn no_session_reason(error: Error) -> String {
-    match &error {
+fn no_session_reason(error: &Error) -> String {
+    match error {
         Error::Connect(failure) => match &failure.servers[..] {
             // The client has tried only one server.
             [(_server, Some(cause))] => cause.clone(),

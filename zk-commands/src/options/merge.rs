@@ -34,21 +34,26 @@ impl Options {
             !self.auth.is_empty() || self.auth_file.is_some() || self.sasl.is_some() || self.jaas.is_some();
         let overrides_shell_settings =
             has_credentials || self.client_config.is_some() || self.tls_options.settings().is_enabled();
-        let mut option_settings = shell.option_settings.clone();
+        let mut inherited_settings = shell.option_settings.clone();
         if has_credentials {
             // The line's credentials replace all of the shell's, even those of another kind.
-            option_settings.auth.clear();
-            option_settings.sasl = None;
-            option_settings.jaas = None;
+            inherited_settings.auth.clear();
+            inherited_settings.sasl = None;
+            inherited_settings.jaas = None;
         }
+        if self.client_config.is_some() {
+            // The line's file replaces the shell's.
+            inherited_settings.client_config = None;
+        }
+
         // Credentials, TLS, servers and `--container-ancestors` are fixed when a client is built.
         // A line that changes any of them cannot use the shell's session.
         let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
-        let options = Self {
+        let mut options = Self {
             has_line_client_config: self.client_config.is_some(),
             needs_own_session: overrides_shell_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
-            option_settings,
+            option_settings: inherited_settings,
             cached_settings: if overrides_shell_settings { None } else { shell.cached_settings.clone() },
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
@@ -60,30 +65,17 @@ impl Options {
             read_only: self.read_only || shell.read_only,
             ..self
         };
-        let mut options = options.load_shell_line()?;
-        // Inherit the servers last, because the line's `--client-config` may have supplied some.
+
+        let mut from_line = options.command_line_settings()?;
+        if options.has_line_client_config {
+            // Read the file now, so that it takes priority over the shell's options.
+            from_line = fill_from_client_config(from_line)?;
+            // Treat the file's servers like `--servers`, so that they override `ZK_SERVERS`.
+            options.servers = options.servers.or_else(|| from_line.servers.as_ref().map(ToString::to_string));
+        }
+        options = options.load_with(from_line)?;
         options.servers = options.servers.or_else(|| shell.servers.clone());
         Ok(options)
-    }
-
-    /// Like [`load`](Self::load), but reads the line's `--client-config` first, so that the file
-    /// takes priority over the shell's options.
-    fn load_shell_line(mut self) -> Result<Self, Failure> {
-        let mut from_line = self.command_line_settings()?;
-        if self.has_line_client_config {
-            // `over_client_config` fills in unset values from the file. It normally rejects a file
-            // that configures TLS if no source turns TLS on or off. Skip that check, because the
-            // shell's options and the environment are not merged yet.
-            let is_tls_decided = true;
-            from_line = from_line.over_client_config(is_tls_decided)?;
-            // Treat the file's servers like `--servers`, so that they override `ZK_SERVERS`.
-            if self.servers.is_none() {
-                self.servers = from_line.servers.as_ref().map(ToString::to_string);
-            }
-            // The line's file replaces the shell's.
-            self.option_settings.client_config = None;
-        }
-        self.load_with(from_line)
     }
 
     /// Applies `overrides` to the inherited `option_settings`, and reads the Java client's files.
@@ -142,4 +134,13 @@ impl Options {
             None => self.merge_all_sources(),
         }
     }
+}
+
+/// Fills in what a shell line leaves unset from its `--client-config` file. This clears the path in
+/// the settings, so `has_line_client_config` records that there was a file.
+fn fill_from_client_config(line: Settings) -> Result<Settings, Failure> {
+    // A file that configures TLS is normally rejected if no source turns TLS on or off. That is not
+    // known yet, because the shell's options and the environment are merged later.
+    let skip_tls_check = true;
+    Ok(line.over_client_config(skip_tls_check)?)
 }

@@ -46,6 +46,7 @@ impl<T, W: Clone> Session<T, W> {
         for tag in mem::take(&mut self.confirm_waiters) {
             self.events.push_back(Event::Reply { tag, result: Err(ended(Sent::No)) });
         }
+        // Credentials have a tag while a caller waits for their reply.
         for auth in &mut self.auths {
             if let Some(tag) = auth.tag.take() {
                 let sent = if auth.sent { Sent::Perhaps } else { Sent::No };
@@ -60,11 +61,13 @@ impl<T, W: Clone> Session<T, W> {
         self.send_queue.release_kept_frame(&entry);
         // The metric `abandoned_writes` counts writes that fail for good after a call of `close`.
         let is_internal = matches!(entry.owner, Owner::Session(_));
-        if !self.may_be_retried(&entry, error) && !is_internal {
+        let fails_for_good = !self.may_be_retried(&entry, error);
+        if fails_for_good && !is_internal {
             self.count_if_abandoned(entry.op);
         }
         if let Some(watch) = entry.watch() {
-            // This may leave the server with a watch on the same path that no caller needs.
+            // Cancel the request's watch. If the server is left with a watch on that path that no
+            // caller needs, remove it too.
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
@@ -82,13 +85,16 @@ impl<T, W: Clone> Session<T, W> {
         }
         self.deadlines.clear();
         self.ephemerals = Ephemerals::default();
-        self.probe = None;
         self.resync = None;
+
+        // What the session has learned about servers and connections.
+        self.probe = None;
         self.closed_handshakes = None;
         self.last_server = None;
         self.failed_logins = None;
         self.reset_status_probes();
         self.liveness.handle_end();
+
         self.closing = None;
         self.is_close_requested = false;
     }

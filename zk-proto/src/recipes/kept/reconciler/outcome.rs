@@ -3,6 +3,8 @@
 //! The task works in *steps*. For example, one step pipelines a `setData` with an `exists` that
 //! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
 //! check. If they agree, the node still has the data that was written.
+//!
+//! A *generation* identifies the data. It grows each time the caller sets new data.
 
 use super::{Effect, KeptMode, KnownData, Location, Outcome, Reconciler, StepKind, failures::StatFreshness};
 use crate::{Zxid, client::Error};
@@ -14,18 +16,17 @@ impl Reconciler {
     pub(super) fn handle_outcome(&mut self, Outcome { effect, check }: Outcome) {
         // A later removal uses this flag to decide whether there may be a node to delete.
         self.node.is_seen_or_maybe_written |= effect.may_have_written();
-        let freshness = if matches!(check, Some(Ok(_))) { StatFreshness::Fresh } else { StatFreshness::Stale };
-        let mut check_error = None;
-        // `check` is `None` if the step had no check. `stat` is `None` if the node is missing.
-        match check {
+        let (stat_freshness, check_error) = match check {
             Some(Ok((stat, watcher))) => {
                 self.node.is_seen_or_maybe_written |= stat.is_some();
                 self.node.last_stat = stat;
                 self.node.watcher = Some(watcher);
+                (StatFreshness::Fresh, None)
             }
-            Some(Err(error)) => check_error = Some(error),
-            None => {}
-        }
+            Some(Err(error)) => (StatFreshness::Stale, Some(error)),
+            // The step had no check.
+            None => (StatFreshness::Stale, None),
+        };
 
         match effect {
             // The step was only a check.
@@ -37,8 +38,7 @@ impl Reconciler {
             // The next three steps have no check, and so no `check_error`.
             Effect::SequentialCreated { path, stat, generation } => {
                 self.location = Location::Known(path.into());
-                // `generation` identifies the data that was written. It is unknown if a search has
-                // found the node after a lost reply.
+                // The generation is unknown if a search has found the node after a lost reply.
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
                 // Only now is there a path to watch.
                 self.start_check();
@@ -50,7 +50,7 @@ impl Reconciler {
                 self.act_on_last_stat();
             }
             // The step's own error takes precedence over `check_error`.
-            Effect::Failed { error, step } => self.handle_failure(&error, step, freshness),
+            Effect::Failed { error, step } => self.handle_failure(&error, step, stat_freshness),
         }
     }
 
@@ -61,7 +61,7 @@ impl Reconciler {
         }
     }
 
-    /// Records which data the node has now. `generation` grows each time the caller sets new data.
+    /// Records which data the node has now.
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
         // `mzxid` is `None` after a create in a multi, for which servers before 3.9 return no
         // `Stat`. Use the check's `mzxid` then, if version 0 shows that nothing was written since.

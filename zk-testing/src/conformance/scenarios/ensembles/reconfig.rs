@@ -20,13 +20,12 @@ use crate::{
 };
 
 /// Starts three servers that the user `super`, with the password `test`, may reconfigure.
-fn start_reconfigurable_ensemble() -> Ensemble {
-    let builder = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
-    builder.start_ensemble(3).unwrap()
+fn start_reconfigurable_ensemble(builder: Builder) -> Ensemble {
+    builder.super_digest(SUPER_DIGEST).property("reconfigEnabled", "true").start_ensemble(3).unwrap()
 }
 
 pub async fn a_removed_member_disappears_from_the_configuration(context: TestContext) {
-    let ensemble = start_reconfigurable_ensemble();
+    let ensemble = start_reconfigurable_ensemble(Builder::new());
     // The chroot must not affect the path of the configuration node.
     let client = context.connect(&format!("{}/below", ensemble.connect_string())).await;
     let (config, stat, mut watcher) = client.get_config().watch().await.unwrap();
@@ -37,16 +36,13 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
     assert_eq!(events_so_far(&mut watcher), []);
 
-    // Chooses a member to remove. Removing the leader or the client's own server would make the
-    // client reconnect.
-    let leader = ensemble.leader().unwrap();
-    let serving = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
-    let leaving = (0..3).find(|index| ![leader, serving].contains(index)).unwrap();
+    let leaving = follower_not_serving(&ensemble, &client);
     with_timeout(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
     // A change that is based on another version of the configuration is refused. The version is a
     // zxid, with the leader's epoch in its upper half, so it is never 1.
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
+
     let leaving_id = server_id(leaving);
     let (changed, _) = with_timeout(client.reconfig().leaving(&leaving_id)).await.unwrap();
 
@@ -58,21 +54,32 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(read.data.as_deref(), Some(changed.as_bytes()));
 }
 
-/// A *local* session is known only to the server that created it, so its client must return there
-/// after a move. Also checks, with a second client, that `follow_ensemble` keeps the server list
-/// current.
-///
-/// These checks share one ensemble, because it is slow to start. Its servers all run on one host,
+/// Returns the index of a member that can be removed without making `client` reconnect.
+fn follower_not_serving(ensemble: &Ensemble, client: &Client) -> usize {
+    let leader = ensemble.leader().unwrap();
+    let serving = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
+    (0..3).find(|index| ![leader, serving].contains(index)).unwrap()
+}
+
+/// Runs two checks on one ensemble, because it is slow to start. Its servers all run on one host,
 /// so the port identifies the server that a client is connected to.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
     // Read-only mode needs local sessions, so `read_only` enables them.
-    let builder = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
-    let ensemble = builder.start_ensemble(3).unwrap();
+    let ensemble = start_reconfigurable_ensemble(Builder::new().read_only());
     let leader = ensemble.leader().unwrap();
     let admin = context.builder(&ensemble.server(leader).connect_string()).auth(AuthInfo::digest("super", "test"));
     let admin = context.connect_by(admin).await;
 
     let client = context.connect(&ensemble.connect_string()).await;
+    assert_local_session_survives_moves(&client, &admin).await;
+
+    let follower = (leader + 1) % 3;
+    assert_client_tracks_members(&context, &ensemble, &admin, follower).await;
+}
+
+/// A *local* session is known only to the server that created it. Asks `client` to change servers,
+/// first while its session is local, and again once all servers know it.
+async fn assert_local_session_survives_moves(client: &Client, admin: &Client) {
     // A watch on an ordinary node, unrelated to `/zookeeper/config`. It must survive the move.
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
@@ -96,9 +103,6 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
         wait_for_resume(&mut states).await;
     }
     assert_eq!(client.session(), session);
-
-    let follower = (leader + 1) % 3;
-    assert_client_tracks_members(&context, &ensemble, &admin, follower).await;
 }
 
 /// Connects a client to the member `leaving` alone. The client must discover the other members, and
