@@ -16,7 +16,7 @@ use super::{
         auth, handshake,
         phase::{Phase, Ready},
     },
-    requests::oversize::{self, Skipped, parts as count_parts},
+    requests::oversize::{self, SkipProgress, count_parts},
 };
 use crate::wire::{Decoder, FrameError, reserve_frame, split_frame};
 
@@ -41,8 +41,8 @@ impl<T, W: Clone> Session<T, W> {
                 Ok(None) => break,
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {
                     match self.skip_reply(input, len, limit) {
-                        Ok(Skipped::Whole) => has_taken_frame = true,
-                        Ok(Skipped::Nothing | Skipped::Partly) => break,
+                        Ok(SkipProgress::Whole) => has_taken_frame = true,
+                        Ok(SkipProgress::Nothing | SkipProgress::Partly) => break,
                         Err(violation) => self.drop_link(violation.into()),
                     }
                 }

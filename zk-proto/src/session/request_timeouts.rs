@@ -5,7 +5,7 @@ use crate::code::OpCode;
 
 impl<T, W: Clone> Session<T, W> {
     pub(super) fn time_out(&mut self, request: RequestId) {
-        if let Some(queued) = self.dequeue_or_detach(request) {
+        if let Some(queued) = self.cancel_if_queued(request) {
             // The statistics count the writes that fail without a reply while the client closes.
             self.count_if_abandoned(queued.op);
             // The request may have been sent on an earlier connection, and queued for a resend.

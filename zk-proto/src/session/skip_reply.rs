@@ -22,7 +22,7 @@ use super::{
     liveness::Contact,
     requests::{
         entry::{DetachedCaller, Entry, Owner},
-        oversize::{self, Skipped, Skipping, parts as count_parts},
+        oversize::{self, OversizeReply, SkipProgress, count_parts},
     },
     stats::SessionStats,
 };
@@ -37,9 +37,14 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// Only the reply to a caller's request may be that large. Any other frame is a violation.
     #[cold]
-    pub(super) fn skip_reply(&mut self, input: &mut BytesMut, len: usize, limit: usize) -> Result<Skipped, Violation> {
+    pub(super) fn skip_reply(
+        &mut self,
+        input: &mut BytesMut,
+        len: usize,
+        limit: usize,
+    ) -> Result<SkipProgress, Violation> {
         // `handle_frames` calls this only after the handshake.
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(Skipped::Nothing) };
+        let Phase::Ready(ready) = &mut self.phase else { return Ok(SkipProgress::Nothing) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
@@ -49,7 +54,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else {
             // Wait for the rest of the header.
-            return Ok(Skipped::Nothing);
+            return Ok(SkipProgress::Nothing);
         };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
@@ -102,19 +107,19 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> Skipped {
+    fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> SkipProgress {
         let bytes = LENGTH_FIELD_BYTES + len;
-        let mut skipping = Skipping { bytes, left: bytes };
+        let mut skipping = OversizeReply { bytes, left: bytes };
         let parts_skipped = skipping.skip(input, &mut self.stats);
         if skipping.left == 0 {
-            return Skipped::Whole;
+            return SkipProgress::Whole;
         }
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             contact.restart_frame_timeout(self.now);
             ready.parts_at_last_restart = parts_skipped;
             ready.skipping = Some(Box::new(skipping));
         }
-        Skipped::Partly
+        SkipProgress::Partly
     }
 }
 

@@ -22,7 +22,7 @@ pub(in crate::session) const HEAD_BYTES: usize = 4 + ReplyHeader::MIN_BYTES;
 
 /// Returns how many parts of the first frame in `input` have arrived.
 #[inline]
-pub(in crate::session) fn parts(input: &BytesMut) -> usize {
+pub(in crate::session) fn count_parts(input: &BytesMut) -> usize {
     if input.len() < MIN_PART_BYTES {
         return 0;
     }
@@ -40,14 +40,14 @@ fn part_bytes(frame_bytes: usize) -> usize {
 /// The protocol does not limit the size of a reply, so the session fails only the request, and
 /// keeps the connection. Any other frame of that size is a protocol violation.
 #[derive(Debug)]
-pub(in crate::session) struct Skipping {
+pub(in crate::session) struct OversizeReply {
     /// The size of the whole frame with its length field.
     pub(in crate::session) bytes: usize,
     /// The number of bytes that have not arrived yet.
     pub(in crate::session) left: usize,
 }
 
-impl Skipping {
+impl OversizeReply {
     /// Discards the frame's bytes in `input`. Returns how many parts have arrived so far.
     pub(in crate::session) fn skip(&mut self, input: &mut BytesMut, stats: &mut SessionStats) -> usize {
         let count = self.left.min(input.len());
@@ -64,7 +64,7 @@ impl Skipping {
 }
 
 /// How much of an oversize reply `Session::skip_reply` has discarded.
-pub(in crate::session) enum Skipped {
+pub(in crate::session) enum SkipProgress {
     /// The header has not arrived yet.
     Nothing,
     Partly,

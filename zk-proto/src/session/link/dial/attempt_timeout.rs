@@ -99,7 +99,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Runs between rounds. If the session timeout passed during the last one and all servers are
     /// silent, they may be too slow for the short attempts so far. Limits depend on the round, so
     /// this skips ahead to a round that begins with a long attempt.
-    pub(super) fn lengthen_attempt_if_time_ran_out(&mut self) {
+    pub(super) fn lengthen_attempt_if_session_timeout_passed(&mut self) {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_last_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
         if ran_out_in_last_round && self.rotation.silent_count() == self.rotation.len() {

@@ -42,7 +42,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn begin_round(&mut self) {
-        self.lengthen_attempt_if_time_ran_out();
+        self.lengthen_attempt_if_session_timeout_passed();
         self.round_began = self.now;
     }
 

@@ -11,7 +11,7 @@ use crate::{
         requests::{
             capabilities::{Capabilities, OpSet, gate::Gate},
             entry::{Entry, RequestId},
-            oversize::Skipping,
+            oversize::OversizeReply,
             window::Window,
         },
         watches::{
@@ -79,7 +79,7 @@ pub(in crate::session) struct Ready<T> {
     /// how many parts had arrived at the last restart.
     pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
-    pub(crate) skipping: Option<Box<Skipping>>,
+    pub(crate) skipping: Option<Box<OversizeReply>>,
     /// Memory for large replies.
     pub(crate) buffer_pool: BufferPool,
 

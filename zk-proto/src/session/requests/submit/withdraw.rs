@@ -33,7 +33,7 @@ impl<T, W: Clone> Session<T, W> {
             self.stop_resending(request);
             return None;
         }
-        let removed = self.dequeue_or_detach(request)?;
+        let removed = self.cancel_if_queued(request)?;
         self.release_deadline(removed.has_timeout);
         // There is no tag if an earlier withdrawal or timeout has detached the request.
         let tag = removed.tag?;
@@ -73,7 +73,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     pub(in crate::session::requests) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
-        let Some(removed) = self.dequeue_or_detach(request) else { return };
+        let Some(removed) = self.cancel_if_queued(request) else { return };
         self.release_deadline(removed.has_timeout);
         self.stats.failed(removed.op, error);
         if let Some(tag) = removed.tag {
@@ -83,7 +83,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Dequeues a request, or detaches it if other watches depend on its watch. Follow this with
     /// `release_deadline`, to cancel the request's timeout.
-    pub(in crate::session) fn dequeue_or_detach(&mut self, request: RequestId) -> Option<Removed<T>> {
+    pub(in crate::session) fn cancel_if_queued(&mut self, request: RequestId) -> Option<Removed<T>> {
         let entry = self.send_queue.get_mut(request)?;
         let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
         let Some(watch) = needed_watch else { return self.dequeue_with_watch(request) };

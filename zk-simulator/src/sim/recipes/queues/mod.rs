@@ -84,7 +84,7 @@ enum TakeOutcome<T> {
 
 /// Paces and runs the takes of all processes, and records what the final checks need.
 #[derive(Default)]
-struct ProcessRecords {
+struct Processes {
     /// Whether consumers let items pile up, and then all take at once.
     take_in_bursts: bool,
     /// The queue name of each take that waits without a time limit. The final checks fail if a take
@@ -94,7 +94,7 @@ struct ProcessRecords {
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
 }
 
-impl ProcessRecords {
+impl Processes {
     /// Records the sessions of a process until its client ends.
     async fn record_sessions(&self, process: u32, mut states: States) {
         while let Some(state) = states.next().await {

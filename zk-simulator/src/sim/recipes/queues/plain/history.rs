@@ -26,7 +26,7 @@ use zk_proto::{
 };
 
 use super::{DELAY, PRIORITY, PlainScript, QUEUES};
-use crate::sim::recipes::queues::{ProcessRecords, SEQUENCE_DIGITS, check_put, item_text};
+use crate::sim::recipes::queues::{Processes, SEQUENCE_DIGITS, check_put, item_text};
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
 
@@ -159,7 +159,7 @@ impl Ledger {
 
     /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
     /// Runs once, after the faults have ended and the clients have had time to finish.
-    pub(super) fn check_at_rest(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
+    pub(super) fn check_at_rest(&self, processes: &Processes, oracle: &Oracle) -> Result<(), Violation> {
         for (data, item) in &self.items {
             // A successful put must have created a node, and one that found the queue full must
             // not.
@@ -176,7 +176,7 @@ impl Ledger {
         self.taken_by.iter().map(|(entry, &process)| ReportedTake { entry, process })
     }
 
-    fn check_takes_match_deletions(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
+    fn check_takes_match_deletions(&self, processes: &Processes, oracle: &Oracle) -> Result<(), Violation> {
         for take in self.reported_takes() {
             let is_deleted = self.deleted_by.iter().any(|(entry, session)| take.explains(entry, *session, processes));
             ensure(is_deleted, "taken", || {
@@ -191,7 +191,7 @@ impl Ledger {
     }
 
     /// Checks that no take waits at a queue in which an item is due.
-    fn check_waiting_takes(&self, processes: &ProcessRecords, oracle: &Oracle) -> Result<(), Violation> {
+    fn check_waiting_takes(&self, processes: &Processes, oracle: &Oracle) -> Result<(), Violation> {
         for take in processes.waiting_takes.all() {
             let queue = take.value;
             let is_due = |item: &ItemRecord| queue != DELAY || item.rank + DUE_SLACK_MS < to_millis(take.task.now());
@@ -205,13 +205,7 @@ impl Ledger {
 
     /// Returns whether there is a known cause for `session` to have deleted `entry`. Without one,
     /// the queue has lost the entry's item.
-    fn is_deletion_explained(
-        &self,
-        processes: &ProcessRecords,
-        entry: &Entry,
-        session: SessionId,
-        oracle: &Oracle,
-    ) -> bool {
+    fn is_deletion_explained(&self, processes: &Processes, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
         self.reported_takes().any(|take| take.explains(entry, session, processes))
             || self.maybe_taken.iter().any(|taken| entry.is_same_or_recreated(taken))
             || self.operator_deletes.contains(&*entry.path)
@@ -220,7 +214,7 @@ impl Ledger {
     }
 
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
-    fn may_lose_items(&self, processes: &ProcessRecords, session: SessionId, oracle: &Oracle) -> bool {
+    fn may_lose_items(&self, processes: &Processes, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = processes.sessions.borrow();
         // `owner` is the session's process, or `None` if no process has seen the session connect.
         let owner = sessions_by_process.iter().find(|(_, sessions)| sessions.contains(&session));
@@ -240,7 +234,7 @@ struct ReportedTake<'a> {
 
 impl ReportedTake<'_> {
     /// Returns whether this take explains why `session` has deleted an entry.
-    fn explains(&self, deleted: &Entry, session: SessionId, processes: &ProcessRecords) -> bool {
+    fn explains(&self, deleted: &Entry, session: SessionId, processes: &Processes) -> bool {
         deleted.is_same_or_recreated(self.entry) && processes.sessions_of(self.process).contains(&session)
     }
 }

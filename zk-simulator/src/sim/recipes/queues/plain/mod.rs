@@ -27,7 +27,7 @@ use zk_proto::{
     recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull},
 };
 
-use super::{FOREIGN_CHILD, KEEP_LIST_THRESHOLDS, ProcessRecords, TakeOutcome};
+use super::{FOREIGN_CHILD, KEEP_LIST_THRESHOLDS, Processes, TakeOutcome};
 use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{Attempt, CancelOdds, ClientEnded, Pause};
@@ -82,7 +82,7 @@ impl Workload for Queues {
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
         // In some runs, consumers let items pile up, and then all take at once.
-        let processes = ProcessRecords { take_in_bursts: rng.once_in(6), ..ProcessRecords::default() };
+        let processes = Processes { take_in_bursts: rng.once_in(6), ..Processes::default() };
         let layout = rng.choose(&LAYOUTS);
         let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
@@ -93,7 +93,7 @@ impl Workload for Queues {
 
 struct PlainScript {
     /// The sessions of each process, the waiting takes, and whether takes come in bursts.
-    processes: ProcessRecords,
+    processes: Processes,
     ledger: RefCell<Ledger>,
     layout: QueueLayout,
     priority_layout: PriorityLayout,

@@ -34,7 +34,7 @@ use zk_proto::{
     recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
 };
 
-use super::{KEEP_LIST_THRESHOLDS, ProcessRecords, TakeOutcome};
+use super::{KEEP_LIST_THRESHOLDS, Processes, TakeOutcome};
 use crate::sim::recipes::counter;
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
@@ -102,7 +102,7 @@ impl Workload for WorkQueues {
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
         // `max_claims` turns off the optimization that bursts test.
         let take_in_bursts = max_claims.is_none() && rng.once_in(3);
-        let processes = ProcessRecords { take_in_bursts, ..ProcessRecords::default() };
+        let processes = Processes { take_in_bursts, ..Processes::default() };
         let ledger = RefCell::default();
         let unsettled = Registry::default();
         WorkScript { processes, ledger, unsettled, paths, layout, keep_list_threshold, max_claims }.into_application()
@@ -135,7 +135,7 @@ impl QueuePaths {
 
 struct WorkScript {
     /// The sessions of each process, the waiting takes, and whether takes come in bursts.
-    processes: ProcessRecords,
+    processes: Processes,
     /// The record of the items, which the checks compare with the committed changes.
     ledger: RefCell<Ledger>,
     /// The deliveries that consumers are working on.
