@@ -74,12 +74,12 @@ impl Mirror {
         let is_new = matches!(entry, Entry::Vacant(_));
         let stored = match entry {
             Entry::Vacant(place) => {
-                // A node outside the scope is stored too, as the parent of its children.
-                let is_in_scope = self.scope.shows(path);
+                // A node that the filter hides is stored too, as the parent of its children.
+                let passes_filter = self.scope.shows(path);
                 // While the removal of `/old` is delayed, hide `/new`, so that callers see both
                 // changes at once. Do not hide a recreated node: callers already see its path.
-                let is_delayed = is_in_scope && !replaces_visible_node && self.removals.is_any_waiting();
-                let is_visible = is_in_scope && !is_delayed;
+                let is_delayed = passes_filter && !replaces_visible_node && self.removals.is_any_waiting();
+                let is_visible = passes_filter && !is_delayed;
                 if is_delayed {
                     self.removals.show_after_wait(path);
                 } else if is_visible {
