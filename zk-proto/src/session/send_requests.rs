@@ -3,6 +3,8 @@
 //! A batch ends at the size limit of a transmit, at the limit of requests in flight, or when the
 //! flow-control [`Window`] has no more [`Room`]. Room is measured in bytes, frames and *weight*. A
 //! read weighs more than a write, because its reply can be large.
+//!
+//! Small reads may be combined into a *bundle*: one `multiRead` frame with many requests.
 
 use alloc::{collections::VecDeque, vec::Vec};
 
@@ -31,7 +33,7 @@ use crate::{
 const BATCH_BYTES_WITH_GUARDS: usize = 16 << 10;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Appends one batch. Fails the requests that this server does not support.
+    /// Appends one batch. Fails the requests that this server is known not to support.
     #[inline(always)]
     pub(super) fn append_queued_requests(&mut self, transmit: &mut Transmit) {
         let now = self.now;
@@ -48,7 +50,9 @@ impl<T, W: Clone> Session<T, W> {
             let batch_limits = ready.batch_limits(room, transmit.remaining(), limits, now);
             let Self { send_queue, auths, bundling, .. } = self;
             let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
-            let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key: self.watches.hash_key });
+            // The whole session shares this key.
+            let hash_key = self.watches.hash_key;
+            let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key });
 
             let on_unsupported = |entry| unsupported.push(entry);
             let on_sent = |entry: Entry<T>| match entry.owner {
@@ -62,8 +66,8 @@ impl<T, W: Clone> Session<T, W> {
                     add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
                 }
             };
-            // An unsupported request causes a disconnect. So `gate` holds writes back while a
-            // request that may be unsupported is in flight.
+            // If support for a request is still unknown, it is sent, and may cause a disconnect.
+            // So `gate` holds writes back while it is in flight.
             send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_unsupported);
         }
 
@@ -103,7 +107,6 @@ impl<T> Ready<T> {
         BatchLimits {
             limit_bytes: limits.transmit_bytes().min(room.bytes.saturating_add(used_bytes)),
             limit_weight: room.weight,
-            // A bundle (reads combined into a `multiRead`) is one frame, but many requests.
             limit_frames: room.frames.min(free_slots),
             limit_requests: free_slots,
             is_idle: self.in_flight.is_empty(),
@@ -112,7 +115,6 @@ impl<T> Ready<T> {
         }
     }
 
-    /// Returns whether small reads may be combined into one `multiRead`.
     #[inline(always)]
     fn can_bundle_reads(&self, limits: &Limits) -> bool {
         let is_configured = limits.bundled_reads > 1;
@@ -134,8 +136,8 @@ pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut 
 /// Keeps `in_flight` sorted by request id (not the xid), for the binary search in
 /// `Ready::position`.
 ///
-/// Suppose that the prioritized request 9 is sent between requests 4 and 5. It then gets the id of
-/// request 4. The duplicate does no harm, because the search ignores prioritized requests.
+/// A *prioritized* request overtakes older ones. If request 9 is sent between 4 and 5, it gets the
+/// id 4. The duplicate does no harm, because the search ignores prioritized requests.
 #[cold]
 fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let mut newest = in_flight.iter_mut().rev();

@@ -2,6 +2,9 @@
 //!
 //! The server may or may not have applied a request that was in flight. So the request fails with
 //! `Lost`, unless its caller allows a resend (`Entry::resend`) or it cannot have changed any data.
+//!
+//! A request that was in flight during many disconnects probably causes them, and fails with
+//! `LostRepeatedly`. A read is spared if the link never replied: it may have been broken all along.
 
 use alloc::{sync::Arc, vec::Vec};
 
@@ -20,13 +23,10 @@ impl<T, W: Clone> Session<T, W> {
     /// Requeues the requests in flight that are safe to resend, and fails the others. Also fails
     /// the queued requests that concern only this link, or may depend on a lost write.
     pub(super) fn requeue_or_fail_requests(&mut self, ready: Ready<T>) {
-        let refused_ops = ready.refused_ops;
-        // A link that never replied may have been broken from the start, so no read is blamed.
-        let has_link_replied = ready.has_replied;
+        let Ready { refused_ops, has_replied: has_link_replied, .. } = ready;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_link_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // If the caller has not allowed a resend, `should_resend` has found that the request had no
-        // effect. So it counts as never sent.
+        // A request that is resent without permission had no effect, so it counts as never sent.
         to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
 
         let first_to_fail = self.first_write_to_fail(&lost);
@@ -42,10 +42,9 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// The program may pipeline writes that depend on each other, whereas a recipe, such as a lock,
-    /// awaits the writes that it depends on. So the failures begin at the program's oldest lost or
-    /// queued write. Later writes fail even if they are a recipe's, because they may refer to a
-    /// node that the program's write creates. Writes that allow a resend are exempt.
+    /// The program may pipeline `create /a` and `create /a/b`, whereas a recipe awaits the writes
+    /// that it depends on. So the failures begin at the program's oldest lost or queued write. A
+    /// recipe's later write fails too: it may need `/a`. Writes that allow a resend are exempt.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;
@@ -82,7 +81,6 @@ fn should_resend<T>(entry: &Entry<T>, refused_ops: OpSet, has_link_replied: bool
     if !can_requeue {
         return false;
     }
-    // A request that was in flight during many disconnects probably causes them.
     if entry.lost_repeatedly_error(has_link_replied).is_some() {
         return false;
     }
