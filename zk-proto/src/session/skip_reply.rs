@@ -1,8 +1,8 @@
 //! Skips a reply above the size limit: its request fails, and its bytes are discarded as they
 //! arrive. The connection stays open.
 //!
-//! Such a reply may take longer than the frame timeout to arrive. So [`oversize`] divides it into
-//! equal *parts*, and the arrival of each part restarts the timeout.
+//! Any large frame may take longer than the frame timeout to arrive. So [`oversize`] divides frames
+//! into equal *parts*, and the arrival of each part restarts the timeout.
 //!
 //! The reply may answer a *bundle*: reads that the session has combined into one `multiRead`,
 //! because their callers have promised a maximum result size. Each result alone may fit the limit,
@@ -43,7 +43,7 @@ impl<T, W: Clone> Session<T, W> {
         len: usize,
         limit: usize,
     ) -> Result<SkipProgress, Violation> {
-        // `handle_frames` calls this only after the handshake.
+        // This is called only after the handshake.
         let Phase::Ready(ready) = &mut self.phase else { return Ok(SkipProgress::Nothing) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
@@ -61,12 +61,12 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
 
+        // Each read of a bundle has its own entry in `in_flight`.
         let request_count = usize::from(oldest.requests_in_frame);
         let &Entry { op, promised_size, .. } = oldest;
         let is_last_in_flight = ready.in_flight.len() == request_count;
-        let is_resendable_bundle = oldest.starts_bundle() && is_last_in_flight;
-        // Server errors and resendable bundles are left to `handle_reply_without_body` below.
-        if header.err == ErrorCode::Ok && !is_resendable_bundle {
+        let can_resend_singly = oldest.starts_bundle() && is_last_in_flight;
+        if header.err == ErrorCode::Ok && !can_resend_singly {
             self.fail_oldest_as_too_large(request_count, len);
         }
         // If a result exceeds the promised size, stop bundling reads with the same promise.
@@ -76,7 +76,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Passes an empty body to the usual reply handler. That removes the requests from `in_flight`,
-    /// and handles any error in `header`. It resends a bundle without results, if it still can.
+    /// and handles any error in `header`. It resends a bundle's reads, if it still can.
     fn handle_reply_without_body(&mut self, header: &ReplyHeader, len: usize) -> Result<(), Violation> {
         self.handle_server_message(header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {

@@ -2,7 +2,7 @@
 //!
 //! One `delete` is not always enough. A stalled server can still apply a *lost* write, one that got
 //! no reply. A late `create` brings the node back, and a late `delete` removes the next node at the
-//! path. A [`LateWriteTracker`] knows how long to wait for such writes.
+//! path. A [`LateWriteTracker`] knows how long to wait for the writes lost since it began.
 //!
 //! * For a persistent node, the call waits that long, and deletes the node again if necessary.
 //! * For an ephemeral node, a background task does that; see [`ephemeral`].
@@ -86,27 +86,26 @@ impl StepContext {
         }
     }
 
-    /// Deletes the node. If a lost create may still land, waits for it, and deletes its node too.
     async fn remove_persistent(&self) -> Result<(), Error> {
-        let client = &self.client;
-        let lost_creates = &self.spec.lost_creates;
-        // A tracker covers all writes since it began, including the deletes below.
-        let Some(tracker) = lost_creates.oldest_tracker() else {
+        let Some(tracker) = self.spec.lost_creates.oldest_tracker() else {
             // No create was lost, so none can bring the node back.
-            return self.delete_with_retries(LateWriteTracker::begin(client)).await;
+            return self.delete_with_retries(LateWriteTracker::begin(&self.client)).await;
         };
         self.delete_with_retries(tracker).await?;
+        self.undo_late_create(tracker).await
+    }
 
-        // That call does not wait if it finds no node, so a lost create may still land.
-        let has_waited = tracker.wait_out_stall(client).await;
-        if !has_waited {
-            // There was no stall, or its estimated end has passed. No late create is expected.
+    /// If a lost create may still land, waits for it, and deletes its node.
+    async fn undo_late_create(&self, tracker: LateWriteTracker) -> Result<(), Error> {
+        let client = &self.client;
+        let was_stall_ongoing = tracker.wait_out_stall(client).await;
+        if !was_stall_ongoing {
             return Ok(());
         }
         // The path was free during the wait, so a node there may now be another client's. Delete it
         // only if it has the data of a lost create.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
-        if found.is_some_and(|found| lost_creates.has_data(&found.data)) {
+        if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
             self.delete_with_retries(tracker).await?;
         }
         Ok(())

@@ -22,11 +22,11 @@ impl Store {
         options: &TakeOptions,
         limit: &mut WaitLimit,
     ) -> Result<NextStep, Error> {
-        // `in_one_session` lists again if the session ends, and returns the session that succeeded.
         let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
-        // `None` means that the caller's time is up.
-        let Some(listed) = limit.timeout(list).await? else { return Ok(NextStep::ReturnNothing) };
-        let (session, WatchedChildren { names, mut watcher }) = listed?;
+        let (session, WatchedChildren { names, mut watcher }) = match limit.timeout(list).await? {
+            Some(listed_in_time) => listed_in_time?,
+            None => return Ok(NextStep::ReturnNothing),
+        };
         let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {
             Search::Taken(taken) => return Ok(NextStep::Return(taken)),
             Search::TimedOut => return Ok(NextStep::ReturnNothing),
@@ -48,24 +48,20 @@ impl Store {
         let entries = self.name_format.parse_sorted(names);
         // If the queue has become long, later takes use a cached list.
         self.list_cache.set_listed_length(entries.len(), self.cache_list_above);
-        let Some(first) = entries.first() else { return Ok(Search::NoneDue(None)) };
-        let until_due = options.until_due(first);
-        if !until_due.is_zero() {
-            return Ok(Search::NoneDue(Some(until_due)));
+        let until_first_due = entries.first().map(|first| options.until_due(first));
+        if until_first_due != Some(Duration::ZERO) {
+            return Ok(Search::NoneDue(until_first_due));
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         // Start at a random entry near the head, so that consumers collide less often.
         for entry in with_random_start(&self.client, &entries[..due_count], options.head_candidates) {
-            // This list is a snapshot, so it never shows that a more urgent entry has arrived.
+            // This snapshot cannot show a new, more urgent entry, so `Overtaken` never occurs.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
+                // This consumer may have deleted the entry, so skipping it could lose the item.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
-                // The list is outdated, and with priorities or delays a new entry may come first.
-                Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::ListAgain),
-                // The queue is long, so retry with a cached list. This loop could fall behind other
-                // consumers, because it spends a round trip on each entry that they took.
-                Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::ListAgain),
+                Ok(TakeOutcome::Gone) if self.should_replace_stale_list(session) => return Ok(Search::ListAgain),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::ListAgain),
@@ -73,5 +69,11 @@ impl Store {
             }
         }
         Ok(Search::ListAgain)
+    }
+
+    fn should_replace_stale_list(&self, session: SessionId) -> bool {
+        // With priorities or delays, a new entry may come first. A long queue needs the cache, or
+        // this consumer could fall behind: each entry that others took costs it a round trip.
+        self.name_format.is_ranked() || self.list_cache.will_start_caching(session)
     }
 }

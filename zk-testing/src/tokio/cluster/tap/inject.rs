@@ -6,6 +6,10 @@
 //!
 //! [`Fault::Outage`] makes the cluster refuse all clients. The struct [`Outage`] serves other
 //! faults, and keeps only one client from reconnecting.
+//!
+//! The tap's `recording` logs a test run, and limits the number of requests and other points at
+//! which a fault could be injected. A client may repeat its reads while it recovers from a fault,
+//! so `allow_polling` exempts such reads from that limit.
 
 use std::time::Duration;
 
@@ -72,11 +76,9 @@ impl Tap {
         let tick = server.options().tick_time;
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
-        let silence = now.saturating_since(link.last_arrival);
-        // Until the client has recovered, its polling does not count towards the run's limit on
-        // the number of places to inject faults.
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
-        self.record_duration(fault, timeout, tick, silence);
+        let since_client_received = now.saturating_since(link.last_arrival);
+        self.record_duration(fault, timeout, tick, since_client_received);
 
         match fault {
             Fault::Paused => self.peer.lifecycle.pause(timeout * PAUSE_IN_TIMEOUTS),
@@ -98,21 +100,23 @@ impl Tap {
                 // As in a network partition, the client does not see this connection close either.
                 link.is_silent = true;
             }
-            // The client loses its session, but the ephemeral nodes stay for a while.
-            Fault::Leftover => {
-                self.cut_off_client(Outage { until: expired_at, is_silent: false });
-                self.peer.fault_state().unresumable_session = Some(session);
-                // The server must still have the old session when the client reconnects, which may
-                // be some time after the outage. So postpone its expiry for now. Once the client
-                // has a new session, the tap resets the old one to expire one timeout later.
-                let timeout_restarts_at = expired_at + timeout;
-                server.renew_session(session, timeout_restarts_at);
-            }
+            Fault::Leftover => self.orphan_session(session, timeout, expired_at, server),
             Fault::Crashed => {
                 self.peer.lifecycle.end();
                 self.is_cut = true;
             }
         }
+    }
+
+    /// Makes the client lose its session in an outage, while the server keeps the session and its
+    /// ephemeral nodes. Once the client has a new session, the tap resets the old one to expire one
+    /// timeout later.
+    fn orphan_session(&mut self, session: SessionId, timeout: Duration, outage_end: Instant, server: &mut Server) {
+        self.cut_off_client(Outage { until: outage_end, is_silent: false });
+        self.peer.fault_state().unresumable_session = Some(session);
+        // The old session must last until the client reconnects, possibly well after the outage.
+        let timeout_restarts_at = outage_end + timeout;
+        server.renew_session(session, timeout_restarts_at);
     }
 
     /// Cuts the connection, and keeps the client from reconnecting during `outage`.
@@ -150,11 +154,11 @@ impl Tap {
     }
 
     /// Records how long a fault lasts, and how long the client then needs to recover, for the
-    /// advice in failure reports. `silence` is how long the client has received nothing.
-    fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
+    /// advice in failure reports.
+    fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, since_client_received: Duration) {
         let (duration, recovery) = match fault {
-            // The delay starts when the client last received bytes, which was `silence` ago.
-            Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
+            // The delay is measured from when the client last received bytes.
+            Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(since_client_received), Duration::ZERO),
             // The crashed process's ephemeral nodes stay until its session expires.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
             Fault::Expired => (timeout + tick, timeout),
