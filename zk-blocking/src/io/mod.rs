@@ -138,6 +138,37 @@ impl Reactor {
     }
 }
 
+/// Chooses how many bytes to read into the session's input buffer, which receives the frames.
+///
+/// Both small and large reads have a cost in `Socket::read`:
+///
+/// * A read of up to `SMALL_READ_BYTES` must first zero the part of the buffer that it reads into.
+/// * A larger read needs no zeroing on Unix. But it must copy the buffer's contents if earlier
+///   frames still share the allocation.
+///
+/// So reads are small, unless a large frame is arriving or is likely to come next.
+#[derive(Debug, Default)]
+struct ReadSizer {
+    /// Whether the last read filled a large input buffer. If so, it has probably completed a large
+    /// frame, because the session sizes such a buffer for one frame.
+    has_filled_large_buffer: bool,
+}
+
+impl ReadSizer {
+    fn note_read(&mut self, input: &BytesMut) {
+        self.has_filled_large_buffer = input.len() > SMALL_READ_BYTES && input.len() == input.capacity();
+    }
+
+    fn next_size(&self, input: &BytesMut) -> usize {
+        let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
+        // After consuming a large frame, the session makes room for another one of that size.
+        let follows_large_frame = input.is_empty() && self.has_filled_large_buffer;
+        let is_large = cfg!(unix) && (is_inside_large_frame || follows_large_frame);
+        let spare = input.capacity() - input.len();
+        if is_large { spare } else { spare.min(SMALL_READ_BYTES) }
+    }
+}
+
 /// A connection. Dropping it closes it.
 #[derive(Debug)]
 pub(crate) struct Connection {
@@ -145,9 +176,7 @@ pub(crate) struct Connection {
     socket: Arc<Socket>,
     /// [`State::generation`] when the socket was last found empty.
     drained_generation: u64,
-    /// Whether the last read filled a large input buffer. If so, it has probably completed a large
-    /// frame, because the session sizes such a buffer for one frame.
-    has_filled_large_buffer: bool,
+    read_sizer: ReadSizer,
 }
 
 impl Connection {
@@ -158,10 +187,10 @@ impl Connection {
             return Poll::Pending;
         }
 
-        let room = self.read_size(input);
+        let room = self.read_sizer.next_size(input);
         let polled = pending_if_would_block(self.socket.read(input, room));
         if polled.is_ready() {
-            self.has_filled_large_buffer = input.len() > SMALL_READ_BYTES && input.len() == input.capacity();
+            self.read_sizer.note_read(input);
         }
 
         let is_drained = match polled {
@@ -178,22 +207,6 @@ impl Connection {
             self.drained_generation = generation;
         }
         polled
-    }
-
-    /// Returns how many bytes to read.
-    ///
-    /// `Socket::read` chooses its method by that size:
-    ///
-    /// * Up to `SMALL_READ_BYTES`, it zeroes the memory first. This is the normal case.
-    /// * Above that, on Unix, it skips the zeroing, but has to copy `input` if earlier frames still
-    ///   share the allocation. That is cheaper only for large frames.
-    fn read_size(&self, input: &BytesMut) -> usize {
-        let is_inside_large_frame = input.len() >= SMALL_READ_BYTES;
-        // After consuming a large frame, the session makes room for another one of that size.
-        let follows_large_frame = input.is_empty() && self.has_filled_large_buffer;
-        let is_large = cfg!(unix) && (is_inside_large_frame || follows_large_frame);
-        let spare = input.capacity() - input.len();
-        if is_large { spare } else { spare.min(SMALL_READ_BYTES) }
     }
 }
 
@@ -244,7 +257,7 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         let socket = Arc::new(Socket::new(stream));
         self.reactor.state().sockets.push(socket.clone());
         let connection =
-            Connection { reactor: self.reactor.clone(), socket, drained_generation, has_filled_large_buffer: false };
+            Connection { reactor: self.reactor.clone(), socket, drained_generation, read_sizer: ReadSizer::default() };
         poll_fn(|_| {
             // mio reports the end of a connection attempt with an event. Until there has been one,
             // the system calls below would be wasted.

@@ -1,8 +1,8 @@
 //! Repairs a cache's copy of the nodes, the [`Mirror`], after a missed watch event.
 //!
 //! A server sends no event for a node that the client may not read at that moment. So the cache
-//! [polls](crate::recipes::cache::periodic_check) each node with `exists`, and reads it again if
-//! the `Stat` differs.
+//! [polls](crate::recipes::cache::periodic_check) each node with `exists`, and compares the
+//! `Stat`. That shows whether to reread the node itself, its child list, or both.
 
 use std::sync::Arc;
 
@@ -49,13 +49,11 @@ impl Mirror {
         } else {
             !stored.matches_stat(stat)
         };
-        // After a reconnect, a *resync* rereads the whole tree. Skip a child list that the latest
-        // resync has yet to read.
-        let is_list_resynced = stored.list.listed_in_resync == self.pending_reads.resync_id();
-        let is_list_outdated = is_list_resynced && !stored.list.is_current_for(stat);
+        // A resync (the full reread after a reconnect) may have yet to list the children anyway.
+        let awaits_resync = stored.list.listed_in_resync != self.pending_reads.resync_id();
 
-        if is_list_outdated && self.scope.includes_children_of(path) {
-            // Mark the list as unread and unwatched: no watch has reported this change.
+        if !awaits_resync && !stored.list.is_current_for(stat) && self.scope.includes_children_of(path) {
+            // Expect the children that `stat` describes, and stop relying on the list's watch.
             stored.list.reset(stat);
             self.queue_read(path, ReadKind::Children);
         }

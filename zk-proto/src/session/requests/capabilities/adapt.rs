@@ -19,10 +19,10 @@ use crate::{
 /// Returns false if the request can skip [`adapt`], which copies its frame.
 #[inline]
 pub(in crate::session::requests) fn may_need_adapting(unsupported: OpSet, op: OpCode) -> bool {
-    // A supported operation can still need something unsupported: a multi may contain a
-    // create2, and an `addWatch` may be recursive.
     let related_ops = match op {
+        // A multi may contain a create2, the only operation that can be replaced.
         OpCode::Multi => OpSet::CREATE2,
+        // ClickHouse Keeper may support `addWatch`, but not its recursive mode.
         OpCode::AddWatch => OpSet::RECURSIVE,
         _ => OpSet::EMPTY,
     };
@@ -39,11 +39,11 @@ pub(in crate::session::requests) fn adapt(unsupported: OpSet, op: OpCode, frame:
             Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
         }
         OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
-        _ if unsupported.contains(op) => None,
-        OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
-        // Only a non-recursive `addWatch` gets here, for a server that lacks just the recursive
-        // mode (ClickHouse Keeper).
-        _ => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
+        // The server lacks only the recursive mode, and this watch does not use it.
+        OpCode::AddWatch if !unsupported.contains(op) && !is_recursive(&flatten(frame.clone())) => {
+            Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None })
+        }
+        _ => None,
     }
 }
 

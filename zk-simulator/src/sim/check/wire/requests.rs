@@ -53,11 +53,18 @@ impl ConnectionChecker {
         self.zxids.claimed = claimed;
         self.timing.connect_requested_at = recorder.now;
         self.timing.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        // After a reconnect, the client normally restores watches from `claimed`. If a disconnect
-        // interrupted its previous attempt, it may reuse the older zxid of that attempt.
-        let interrupted_set_watches = clients.interrupted_set_watches.get(&self.process).copied();
-        self.zxids.min_set_watches = interrupted_set_watches.unwrap_or(claimed).min(claimed);
+        self.zxids.min_set_watches = self.oldest_zxid_to_restore_from(claimed, clients);
         self.check_last_zxid_seen(session, claimed, clients)
+    }
+
+    /// After a reconnect, the client restores its watches with `setWatches`, which asks for the
+    /// changes since a zxid. Returns the oldest zxid that it may use on this connection.
+    fn oldest_zxid_to_restore_from(&self, claimed: Zxid, clients: &ClientRecords) -> Zxid {
+        match clients.interrupted_set_watches.get(&self.process) {
+            // The last connection broke while restoring watches, so events may still be missing.
+            Some(&interrupted_zxid) => interrupted_zxid.min(claimed),
+            None => claimed,
+        }
     }
 
     /// Checks that a connect request has the last zxid from the session's replies. With a lower
@@ -69,11 +76,13 @@ impl ConnectionChecker {
         claimed: Zxid,
         clients: &ClientRecords,
     ) -> Result<(), Violation> {
-        // A session that began on a read-only server is local to that server. On another server,
-        // the client asks for a new session (id 0), but may keep the zxid that it has seen.
-        let follows_local_session = session == SessionId(0) && claimed == self.zxids.earlier_read_only;
+        // A session that began on a read-only server cannot be resumed elsewhere. The client then
+        // asks for a new one, but may keep the last zxid that it saw on a read-only server.
+        let is_new_session = session == SessionId(0);
+        let keeps_read_only_zxid = is_new_session && claimed == self.zxids.earlier_read_only;
+        // Zero for a session that has had no reply.
         let received = clients.last_reply_zxid_of(session);
-        if claimed != received && !follows_local_session {
+        if claimed != received && !keeps_read_only_zxid {
             return Err(self.violation(format!("connects to {session} with zxid {claimed}, but last saw {received}")));
         }
         Ok(())
@@ -96,6 +105,7 @@ impl ConnectionChecker {
         let path = path_of(op, &body);
         recorder.trace_line(|| format!("{self} > #{xid} {op} {path}"));
         match (op, xid) {
+            // Pings and auth packets are only counted. All other requests join `in_flight` below.
             (OpCode::Ping, PING_XID) => {
                 self.unanswered_pings += 1;
                 return Ok(());
@@ -132,6 +142,7 @@ impl ConnectionChecker {
     /// application's first request. Later, the client also uses `setWatches` for single watches,
     /// with zxids such as a node's `pzxid`, which can be arbitrarily old.
     fn check_set_watches(&self, since: Zxid, last_reply_zxid: Zxid) -> Result<(), Violation> {
+        // A zxid kept from a read-only server may be newer than any reply of this session.
         let received = last_reply_zxid.max(self.zxids.claimed);
         if since > received {
             return Err(self.violation(format!("sets watches again from {since}, but has seen only {received}")));
