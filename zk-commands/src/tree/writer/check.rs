@@ -1,8 +1,8 @@
 //! Checks a [`WritePlan`] before its first write, so that a command such as `zk import` does not
 //! fail halfway: parents, quotas, permissions, ACLs and request sizes.
 //!
-//! Permissions are tested with [`trial`]s: transactions that always fail, and so change nothing,
-//! but show which operation the server would refuse.
+//! Permissions are tested with [`trial`]s: transactions that end with a failing version check, and
+//! so change nothing. A trial is *refused* if an operation before that check fails.
 //!
 //! A copied node can have a lower [sequence counter](crate::tree::counters) than its source, and
 //! would then reuse sequence numbers. So a plan may also advance counters, in steps that each
@@ -48,7 +48,8 @@ impl ChildChanges {
 }
 
 impl<'a> WritePlan<'a> {
-    /// Checks the whole plan. `max_counter_steps` limits the total steps of all counters.
+    /// Checks the whole plan, and completes it with the counters to advance and the ACLs to set.
+    /// `max_counter_steps` limits the total steps of all counters.
     pub(crate) fn check(self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
         self.check_all(max_counter_steps).map_err(with_nothing_changed_note)
     }
@@ -61,9 +62,10 @@ impl<'a> WritePlan<'a> {
         // `advances_counter` in `parents`, which the checks below read.
         let counter_gaps = self.counter_gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
-        // A denial need not be fatal: `schedule_acls` may grant the permission temporarily.
         let denied = self.find_denied_nodes(&parents)?;
         self.assign_default_acls(&parents)?;
+        // Decides whether each ACL is set before or after the writes. A node in `denied` may get a
+        // temporary ACL that allows them.
         let acls = self.schedule_acls(&parents, &denied)?;
         self.check_sizes()?;
         Ok(CheckedPlan { plan: self, counter_gaps, acls })
@@ -160,15 +162,10 @@ impl<'a> WritePlan<'a> {
     /// of a new node is missing or ephemeral.
     fn find_denied_nodes(&self, parents: &ChangesByParent) -> Result<BTreeSet<String>, Failure> {
         let candidates = self.paths_needing_trial(parents);
-        // First pass: one trial for each batch of nodes. It tests `DELETE` on a temporary child,
-        // because deleting an existing child could fail the whole batch with `NotEmpty`.
-        let suspects = trial::items_of_refused_batches(self.session, &candidates, |path| {
-            trial_ops(path, self.needed_perms(path, parents), ChildToDelete::Temporary)
-        })?;
+        let suspects = self.narrow_down_in_batches(&candidates, parents)?;
 
-        // Second pass: one trial for each node of a refused batch. It tests `DELETE` on an existing
-        // child if possible, because a temporary child requires `CREATE`, which the plan may not
-        // need. `NotEmpty` does no harm here, because the server checks permissions first.
+        // Each suspect gets its own trial. That tests `DELETE` on an existing child if possible,
+        // because a temporary child requires `CREATE`, which the plan may not need.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             let child = deleted_child.map_or(ChildToDelete::Temporary, ChildToDelete::Existing);
@@ -187,11 +184,23 @@ impl<'a> WritePlan<'a> {
                 (error @ ErrorCode::NoChildrenForEphemerals, Some(child)) => {
                     return Err(failure_at(self.session, child, Error::Server(error)));
                 }
-                // The server checks permissions first, so any other result means that they suffice.
+                // The server checks permissions first, so an error like `NotEmpty` is no denial.
                 _ => {}
             }
         }
         Ok(denied)
+    }
+
+    /// Saves requests by testing many nodes in each trial. Returns the nodes of the refused trials.
+    fn narrow_down_in_batches<'p>(
+        &self,
+        paths: &'p [&'p str],
+        parents: &ChangesByParent,
+    ) -> Result<Vec<&'p &'p str>, Failure> {
+        trial::items_of_refused_batches(self.session, paths, |path| {
+            // Deleting an existing child could fail the whole batch with `NotEmpty`.
+            trial_ops(path, self.needed_perms(path, parents), ChildToDelete::Temporary)
+        })
     }
 
     /// Returns the existing nodes on which the command needs permissions, except those known to

@@ -103,8 +103,10 @@ pub(crate) async fn create_followed_by(
     Ok(guard)
 }
 
-/// One protected create. [`OwnNode::create`] runs its retry loop with two closures: `send` makes
-/// one attempt, and `find` searches for the node if the reply is lost or `send` returns `None`.
+/// One protected create. [`OwnNode::create`] runs its retry loop with two closures:
+///
+/// * `send` makes one attempt. It returns `None` if another caller reserves the new node first.
+/// * `find` searches for a node after that, or after a lost reply.
 struct Creator<'a> {
     client: &'a Client,
     session: SessionId,
@@ -122,10 +124,10 @@ impl Creator<'_> {
         let send = || async { with_parents(|| self.create_parent(), || self.send_unique(on_resend)).await.map(Some) };
         // The prefix is unique, so any match is this node.
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
-        // A late create is cleaned up by `tracker` after a success, and by `guard` after an error.
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
-        // Without a sequence number, a late create has the same name and makes no duplicate.
+        // A late create makes a duplicate only if it gets another sequence number. The guard cleans
+        // up only on release, so `tracker` does it while the node is in use.
         if spec.mode.is_sequential() {
             tracker.remove_late_duplicates(client, session, spec.prefix, &path);
         }
@@ -137,8 +139,8 @@ impl Creator<'_> {
         let create =
             self.client.create(self.path_prefix, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let notify_caller = async {
-            let is_resend = self.container.was_missing();
-            if is_resend {
+            // `create_parent` sets this flag before the resend.
+            if self.container.was_missing() {
                 on_resend();
             }
         };
@@ -153,8 +155,7 @@ impl Creator<'_> {
         let find = || search::find_unreserved(client, session, spec.parent, spec.prefix);
         let (created_path, reservation) = guard.create(send, find).await?;
         guard.set_reserved_path(self.path_prefix, created_path, reservation);
-        // A late create would make a duplicate. This deletes any unreserved node with the prefix,
-        // so it must start after this node is reserved.
+        // This deletes any unreserved node with the prefix, so it must follow the reservation.
         guard.remove_if_created_late();
         Ok(())
     }
@@ -182,13 +183,8 @@ impl OwnNode {
     fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
         self.created = reservation.created();
         // Lets the client delete the node again if a restored backup brings it back.
-        orphans::record_created_nodes(
-            &self.client,
-            self.session,
-            Place::SequentialPrefix,
-            path_prefix,
-            self.created..=self.created,
-        );
+        let zxids = self.created..=self.created;
+        orphans::record_created_nodes(&self.client, self.session, Place::SequentialPrefix, path_prefix, zxids);
         self.to_delete = Some(NodeToDelete::by_zxid(&self.client, path.clone(), reservation));
         self.path = path;
     }
@@ -200,8 +196,7 @@ impl OwnNode {
 /// task awaits the reply, in case this future is not polled promptly. That task normally wins the
 /// race, because a search needs two later replies: a child list and a read.
 ///
-/// Returns `None` if another caller's search reserves the node first, or the client has ended. The
-/// retry loop then searches for an unreserved node, as after a lost reply.
+/// Returns `None` if another caller's search reserves the node first, or the client has ended.
 async fn create_and_reserve(
     client: &Client,
     session: SessionId,

@@ -1,5 +1,8 @@
-//! Asks a server that keeps closing connections whether it serves clients. The answer lets a
-//! `SessionReport` distinguish a missing leader from a load balancer or a connection limit.
+//! Finds out why a server keeps closing connections, for the `SessionReport`.
+//!
+//! The server may have no leader, or be *behind*: its last zxid is older than the session's. Or a
+//! load balancer or a connection limit is the cause. A *probe* tells these apart, by sending `srvr`
+//! on a separate connection. It runs between *rounds*, each of which dials every server.
 
 use super::{Answer, Question};
 use crate::{
@@ -7,11 +10,11 @@ use crate::{
     session::{Session, link::phase::Phase, loss::ServerStatus},
 };
 
-/// The most probes to send in one outage, not counting rechecks (`is_status_recheck_due`).
+/// The budget of probes for one outage.
 const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Sends a probe if one is due. It is sent between *rounds*, each of which dials every server.
+    /// Sends a probe if one is due.
     pub(in crate::session) fn probe_server_status(&mut self) {
         let is_due = self.status_probes < MAX_STATUS_PROBES || self.is_status_recheck_due();
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
@@ -26,13 +29,11 @@ impl<T, W: Clone> Session<T, W> {
         self.status_probes = 0;
     }
 
-    /// Returns whether to ask again despite `MAX_STATUS_PROBES`: after 4, 8, 16, … rounds.
-    ///
-    /// The answer can change. A server that had no leader may come back *behind*, with an older
-    /// zxid than the session's, and so keep closing connections.
+    /// Returns whether to probe beyond the budget: after 4, 8, 16, … rounds. This detects a server
+    /// that had no leader at first, but is now behind.
     fn is_status_recheck_due(&self) -> bool {
         let servers = self.rotation.len();
-        // If all servers close their handshakes, `record_closed_handshake` already probes them.
+        // Once all servers close handshakes, the module `servers_behind` takes over this check.
         let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count as usize >= servers);
         let rounds = self.dials_since_stable as usize / servers;
         // No server can be behind a session that has seen no transaction.
@@ -40,7 +41,7 @@ impl<T, W: Clone> Session<T, W> {
         has_seen_transaction && !have_all_closed && rounds >= 4 && rounds.is_power_of_two()
     }
 
-    /// Records the answer to any kind of probe for the `SessionReport`.
+    /// Records the answer to any probe, including those that search for a better server.
     pub(super) fn record_server_status(&mut self, server: &Server, answer: Answer) {
         let status = match answer {
             Answer::ServerStatus(status) => status,
@@ -51,7 +52,7 @@ impl<T, W: Clone> Session<T, W> {
             // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
-        // One answer is enough, so mark the probes as used up. Rechecks may still follow.
+        // One answer is enough, so use up the budget.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }

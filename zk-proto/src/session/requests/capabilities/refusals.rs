@@ -7,9 +7,12 @@
 //! connection. The session records `create2` as unsupported, reconnects, and resends the request as
 //! a plain `create`. A refused request without such a fallback fails.
 //!
-//! A connection's `unsupported` set holds the operations not to send. Its `gate` keeps writes from
-//! being in flight with a trial. Marking an operation in the gate, either way, ends its trials. A
-//! request's `required_op` is the operation in it that needs the newest server.
+//! A connection (`Ready`) records two things:
+//!
+//! * `gate`: which operations are still trials. It keeps writes from being in flight with those.
+//! * `unsupported`: which operations the send queue must rewrite or fail.
+//!
+//! A request's `required_op` is the operation in it that needs the newest server.
 
 use bytes::Bytes;
 
@@ -51,20 +54,10 @@ impl Refusal {
             _ => None,
         }
     }
-
-    /// Returns whether the request may succeed if it is resent with `create` in place of `create2`.
-    fn has_fallback(self, op: OpCode) -> bool {
-        match self {
-            Self::UnknownOp => op == OpCode::Create2,
-            Self::UndecodableMulti => true,
-            Self::PersistentWatch => false,
-        }
-    }
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Handles an error reply, or any reply to a trial. `zxid_before` is the last zxid seen before
-    /// this reply, and is only passed on to `complete`.
+    /// Handles an error reply, or any reply to a trial. `zxid_before` is the last zxid before it.
     pub(in crate::session::requests) fn handle_possible_refusal(
         &mut self,
         entry: Entry<T>,
@@ -103,10 +96,16 @@ impl<T, W: Clone> Session<T, W> {
         zxid_before: Zxid,
         body: Bytes,
     ) -> Result<(), Violation> {
+        // The only fallback is `create` for `create2`, alone or within a multi. The send queue
+        // makes that change, and fails a multi that has another unsupported operation.
+        let has_fallback = match refusal {
+            Refusal::UnknownOp => entry.op == OpCode::Create2,
+            Refusal::UndecodableMulti => true,
+            Refusal::PersistentWatch => false,
+        };
         // A resend needs the encoded request, which not every entry keeps.
         let can_resend = entry.keeps_frame() && matches!(entry.owner, Owner::Caller { .. });
-        let result = if can_resend && refusal.has_fallback(entry.op) {
-            // The send queue rewrites `create2` to `create` when it sends the request.
+        let result = if can_resend && has_fallback {
             entry.sent = None;
             self.send_queue.put_back(entry);
             Ok(())
@@ -141,6 +140,7 @@ fn restores_watches<T>(entry: &Entry<T>) -> bool {
     )
 }
 
+/// Ends the trial in `ready.gate`, and extends `ready.unsupported`.
 fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refusal) {
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
@@ -150,8 +150,9 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The server's version has the operation, but its watch manager rejects it.
+            // The gate tracks only the server's version, which is new enough.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
+            // It is the server's watch manager that rejects these operations.
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }
     }
