@@ -10,8 +10,8 @@
 //!    caller could delete the node, and the late write would create it again.
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A `set_data` or `delete` takes the same steps. A [`LateWriteTracker`], created before the first
-//! attempt, knows whether a server has stalled since, and does the waiting.
+//! A `set_data` or `delete` takes the same steps. A [`LateWriteTracker`] knows whether a server has
+//! stalled since its creation, and does the waiting.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -94,7 +94,7 @@ impl<'a> RetriedCall<'a> {
         Self { client, op: request.op(), path, limit }
     }
 
-    /// Makes the first attempt, and recovers if its reply is lost.
+    /// Creates the tracker, makes the first attempt, and passes both to `recover_if_lost`.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
         with_late_write_tracker(
             self.client,
@@ -147,7 +147,7 @@ impl<'a> RetriedCall<'a> {
             Success::Final(applied) => return Ok(applied),
             Success::MayBeOutdated(applied) => applied,
         };
-        // Step 4, after a successful resend. The write is done, so a timeout is no longer an error.
+        // The write is done, so a timeout is no longer an error.
         first! {
             refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
@@ -156,7 +156,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Step 1, and then step 3 if the resend succeeds, or steps 2 to 4 if it fails.
+    /// Resends the write, and waits for a late write if necessary.
     async fn recover<O: Operation>(
         self,
         operation: &O,
@@ -174,7 +174,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Step 1: resends the write until a server answers. Gives up if the write itself seems to
+    /// Resends the write until a server answers. Gives up if the write itself seems to
     /// cause the disconnects, as one that is too large would.
     ///
     /// It does not read the node first. If a burst of calls is lost together, their resends would
@@ -218,7 +218,7 @@ impl<'a> RetriedCall<'a> {
         }
     }
 
-    /// Steps 2 to 4 for a call whose resend has failed with `error`. The call still succeeds
+    /// Checks the node after the resend has failed with `error`. The call still succeeds
     /// if the node shows that a lost attempt was applied.
     async fn resolve_failed_resend<O: Operation>(
         self,
@@ -231,7 +231,13 @@ impl<'a> RetriedCall<'a> {
         let mut finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        if !self.can_skip_wait(is_applied, disconnects) {
+        // A `set_data` is found applied only if the node has passed the version that it expects,
+        // so a late copy would fail. A late create or delete could still succeed, once the program
+        // has deleted or recreated the node.
+        let would_late_write_fail = is_applied && self.op == OpCode::SetData;
+        // Waiting is always safe, so skip it only in the simplest case.
+        let can_skip_wait = would_late_write_fail && disconnects == 1;
+        if !can_skip_wait {
             let has_waited = tracker.wait_out_stall(self.client).await;
             if has_waited && !is_applied {
                 // A late write may have been applied during the wait.
@@ -251,18 +257,5 @@ impl<'a> RetriedCall<'a> {
                 Some(_) => Err(Error::Lost),
             },
         }
-    }
-
-    /// Returns whether a call whose resend has failed need not wait for a late write.
-    ///
-    /// Suppose that a `set_data` expects version 4 and was lost once. The node now has the new data
-    /// and version 5. A late write would still expect version 4, and fail, so the call need not
-    /// wait. For a `set_data` without an expected version, `is_applied` is always false.
-    ///
-    /// A late create or delete could still succeed, once the program has deleted or recreated the
-    /// node. So those always wait, as does a write that may have caused several disconnects.
-    /// Waiting is always safe.
-    fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {
-        is_applied && self.op == OpCode::SetData && disconnects == 1
     }
 }

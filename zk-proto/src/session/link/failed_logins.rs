@@ -5,6 +5,10 @@
 //! session never expires. So once logins have failed for a whole session timeout, the client stops
 //! dialling until the servers have expired the session.
 //!
+//! Failures count only from 1.5 session timeouts after the disconnect. Until then, the client
+//! shortens its attempts in order to save the session, so a login may fail just for being slow.
+//! Handshakes without a login do not extend that period.
+//!
 //! The client does not declare the expiry itself, because it would then start a new session while
 //! the old one's ephemeral nodes still exist.
 
@@ -35,9 +39,6 @@ impl<T, W: Clone> Session<T, W> {
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
-        // After a disconnect, the client shortens its attempts until the session's latest estimated
-        // expiry. A login can then fail just because it is slow, so it does not count. Handshakes
-        // without a login do not postpone that estimate.
         let are_attempts_shortened = self.liveness.time_left(self.now).is_some();
         if are_attempts_shortened {
             return None;
@@ -56,9 +57,9 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns whether the session may own ephemeral nodes, and would never give up by itself.
     fn may_block_others_forever(&self) -> bool {
-        // `credentials` are the id and password of another process's session, which may own nodes.
+        // `credentials` are the id and password of a session that another process has opened.
         let is_taken_over = self.config.credentials.is_some();
-        let is_new = self.state == State::Connecting && !is_taken_over;
-        !is_new && self.may_have_ephemerals() && self.config.give_up_after.is_none()
+        let was_established = self.state != State::Connecting || is_taken_over;
+        was_established && self.may_have_ephemerals() && self.config.give_up_after.is_none()
     }
 }

@@ -3,6 +3,10 @@
 //! Each version of a configuration is an immutable subtree, a *release* (see [`layout`]). The task
 //! watches the *pointer*, the node that names the current release. If that changes from release 7
 //! to 8, the task reads and decodes the nodes of 8, and shows the value to the subscribers.
+//!
+//! If the read fails, they keep 7 and see the error as `rejected`. The task retries after a
+//! reconnect. For a damaged or refused release, it also retries on a timer, and when the *retry
+//! trigger* fires: a caller of `FollowedRelease::ready` asks for it, or credentials are added.
 
 mod publish;
 
@@ -42,7 +46,7 @@ pub(super) struct Follower<C: ReleaseCodec> {
 
 enum ReadOutcome {
     Release(Arc<str>, Settings),
-    /// The pointer is invalid, or a node is too large to read. The task sets no retry timer.
+    /// The pointer is invalid, or a node is too large to read.
     Unusable(CodecError),
     /// Nodes of the release are missing or wrong. The task retries, because a tool that copies the
     /// tree may still be writing them.
@@ -86,9 +90,6 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     /// Reads and publishes a release whenever the pointer changes or a retry is due.
-    ///
-    /// The pointer can change during a read. So `pointer` names the release that was read, while
-    /// `latest_pointer`, its state after the read, tells whether the view is stale by now.
     async fn watch_pointer(&self) -> Result<(), Error> {
         let mut pointer = self.cache.current();
         let mut backoffs = Backoffs::INITIAL;
@@ -97,9 +98,10 @@ impl<C: ReleaseCodec> Follower<C> {
                 Some(data) => self.read_while_watching(&pointer, data).await?,
                 None => (ReadOutcome::Skipped, pointer.clone()),
             };
+            let is_refused_or_damaged = matches!(outcome, ReadOutcome::Refused(_) | ReadOutcome::Damaged(_));
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
+            // The outcome belongs to `pointer`, but the staleness comes from `latest_pointer`.
             self.publish(&pointer, &latest_pointer, outcome);
-            let is_refused_or_damaged = retry_timer.is_some();
             if is_refused_or_damaged {
                 // Wakes the callers of `FollowedRelease::ready` that wait for this read.
                 self.cache.retry_trigger().report_failed_read();
@@ -121,7 +123,6 @@ impl<C: ReleaseCodec> Follower<C> {
         first! {
             newer = changed => newer,
             waited = retry_timer => waited.map(|()| known.clone()),
-            // A caller of `ready` asks for a retry, or the client has new credentials.
             () = self.cache.retry_trigger().triggered(&self.client) => Ok(known.clone()),
         }
     }
@@ -130,8 +131,7 @@ impl<C: ReleaseCodec> Follower<C> {
     fn pointer_to_read<'a>(&self, pointer: &'a NodeView) -> Option<&'a [u8]> {
         let shown = self.publisher.view();
         let has_pointer_changed = shown.revision != pointer.revision();
-        // `rejected` means that the last read gave no usable release. While the cached pointer is
-        // stale, it may name an outdated release, so the retry waits.
+        // A stale pointer may name an outdated release, so the retry waits.
         let should_retry = shown.rejected.is_some() && !pointer.is_stale;
         let data: &[u8] = pointer.data()?;
         (has_pointer_changed || should_retry).then_some(data)

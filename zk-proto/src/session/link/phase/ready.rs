@@ -52,10 +52,10 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) auths_in_flight: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(crate) bundles_reads: bool,
-    /// Whether sending is paused until `in_flight` is empty. Set after a throttled `setWatches`,
-    /// because the server may throttle more of those in flight.
-    pub(crate) pause_until_drained: bool,
     pub(crate) send_state: SendState,
+    /// Extends the pause of `PausedForBackoff` until `in_flight` is empty, because the server may
+    /// throttle further `setWatches` in flight.
+    pub(crate) pause_until_drained: bool,
 
     // Watches. To *replay* them is to send them in `setWatches` after a reconnect.
     /// Watches that have yet to be replayed.
@@ -75,8 +75,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
-    /// A large frame may arrive slowly: each *part* (at least 16 KiB) restarts its timeout. This is
-    /// how many parts had arrived at the last restart.
+    /// A large frame may arrive slowly, so it is counted in equal parts, each of which restarts
+    /// its timeout. This many had arrived at the last restart.
     pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(crate) skipping: Option<Box<OversizeReply>>,
@@ -153,12 +153,13 @@ impl<T> Ready<T> {
         self.gate.mark_unsupported(self.unsupported);
     }
 
-    /// Returns the position of a caller's request in flight.
+    /// Returns the index of a caller's request in `in_flight`.
+    ///
+    /// Never finds a prioritized request, which has jumped the send queue: to keep `in_flight`
+    /// sorted, its entry repeats the id of the one before it.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
         let entry = self.in_flight.get(index)?;
-        // A prioritized request has jumped the send queue. To keep `in_flight` sorted, it carries
-        // the id of the entry before it, and must not be mistaken for that request.
         (entry.id == request && !entry.is_prioritized).then_some(index)
     }
 

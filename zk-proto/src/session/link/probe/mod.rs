@@ -110,7 +110,7 @@ impl Probe {
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
-                // `record_server_status` derives the status from the zxid.
+                // A server with a leader serves this session unless its zxid is behind.
                 parse_last_zxid(input)
             }
         }
@@ -120,7 +120,7 @@ impl Probe {
     pub(crate) fn answer_on_close(&self) -> Answer {
         let was_accepted = self.stage != Stage::Dialing;
         if self.question == Question::IsServing && was_accepted {
-            // Even a server without a leader answers `srvr`, so the close has another cause.
+            // Even a leaderless server answers, so suspect a load balancer or a connection limit.
             Answer::ServerStatus(ServerStatus::Closed)
         } else {
             Answer::Inconclusive
@@ -161,27 +161,21 @@ impl<T, W: Clone> Session<T, W> {
             return;
         }
         // The other probes seek a better server, or test whether all servers are behind.
+        let is_connected = matches!(self.phase, Phase::Ready(_));
         match answer {
             Answer::Writable => self.move_to_probed(&probe.server),
             // This server would refuse the session, so no search may move there. If all servers are
             // behind, the session ends.
             Answer::LastZxid(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
             Answer::LastZxid(_) if self.seeks_preferred_server() => self.move_to_probed(&probe.server),
-            Answer::LastZxid(_) | Answer::Inconclusive => self.restart_closed_handshake_count(),
-            Answer::ServerStatus(_) => {}
+            // This server is not known to be behind, so the test of all servers starts over.
+            Answer::LastZxid(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
+            // No better server was found, so keep the current connection.
+            Answer::LastZxid(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}
         }
     }
 
     fn seeks_preferred_server(&self) -> bool {
         matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some())
-    }
-
-    /// During an outage, closed handshakes trigger the test whether all servers are behind. An
-    /// answer that does not show its server to be behind starts that count again.
-    fn restart_closed_handshake_count(&mut self) {
-        let is_connected = matches!(self.phase, Phase::Ready(_));
-        if !is_connected {
-            self.closed_handshakes = None;
-        }
     }
 }

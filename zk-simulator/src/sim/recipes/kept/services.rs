@@ -5,6 +5,9 @@
 //! sequential instance must not get two nodes. At the end, each node must contain its instance as
 //! it was last set, and each directory must match the committed nodes.
 //!
+//! A run first injects faults, and tasks start work only then, while their client lives. Next it
+//! comes to *rest* for the final checks, and then it shuts down.
+//!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
@@ -31,11 +34,6 @@ const SERVICES: [&str; 2] = ["search", "store"];
 
 /// The name of a node with invalid JSON, which directories must report as unreadable.
 const INVALID_NODE: &str = "garbage";
-
-/// A cancelled `unregister` is dropped after fewer than six polls. The strings name coverage
-/// counters.
-const UNREGISTER: ReleaseSpec =
-    ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "unregistered" };
 
 workload! {
     /// Service discovery.
@@ -258,46 +256,6 @@ impl Worker<Registrations> {
         self.wait_for_shutdown().await;
     }
 
-    /// Tells the ledger that this process is about to end a registration.
-    fn allow_deletion(&self, registered: &Registered) {
-        let instance = registered.wanted.borrow();
-        let node = match instance.service_type {
-            ServiceType::DynamicSequential => NodeKey::Tag(instance.id.clone()),
-            _ => NodeKey::Path(registered.path.clone()),
-        };
-        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, node);
-    }
-
-    /// Drops or unregisters a registration, at random. An unregistered node must be gone.
-    async fn end_registration(
-        &self,
-        registration: ServiceRegistration,
-        service_type: ServiceType,
-        path: &str,
-        id: &str,
-    ) {
-        // The end of the session would not delete a permanent instance's node. So never drop its
-        // registration or cancel the call, but wait until it is unregistered.
-        let mode =
-            self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
-        // `release` tolerates injected quota and ACL errors in this subtree. A sequential node has
-        // a longer name than `path`, so use the parent for it.
-        let affected_tree = match service_type {
-            ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
-            _ => path,
-        };
-        // False if the registration was dropped, if the mode is `Cancel`, or if the call has
-        // failed.
-        let was_unregistered =
-            self.release(&[affected_tree], registration, mode, UNREGISTER, ServiceRegistration::unregister).await;
-        if was_unregistered {
-            // This misses a leaked sequential node, whose path differs. `check_at_rest` finds it.
-            self.require(!self.committed_tree_has(path), || {
-                format!("{id} still has a node after `unregister` succeeded")
-            });
-        }
-    }
-
     fn register(&self) -> Rc<Entry<Registered>> {
         let mut ledger = self.shared.ledger.borrow_mut();
         // The last dash keeps `instance-1-` from matching the name of `instance-12-`.
@@ -351,6 +309,46 @@ impl Worker<Registrations> {
             if let Err(ClientEnded) = self.sleep_up_to_ms(4_000).await {
                 return;
             }
+        }
+    }
+
+    /// Tells the ledger that this process is about to end a registration.
+    fn allow_deletion(&self, registered: &Registered) {
+        let instance = registered.wanted.borrow();
+        let node = match instance.service_type {
+            ServiceType::DynamicSequential => NodeKey::Tag(instance.id.clone()),
+            _ => NodeKey::Path(registered.path.clone()),
+        };
+        self.shared.ledger.borrow_mut().allow_deletion_by_owner(self, node);
+    }
+
+    /// Ends a registration in a random `ReleaseMode`: drops it, cancels `unregister` midway, or
+    /// awaits `unregister`. If the awaited call succeeds, the node must be gone.
+    async fn end_registration(
+        &self,
+        registration: ServiceRegistration,
+        service_type: ServiceType,
+        path: &str,
+        id: &str,
+    ) {
+        // The end of the session would not delete a permanent instance's node. So never drop its
+        // registration or cancel the call, but wait until it is unregistered.
+        let mode =
+            self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
+        // The call may fail with a quota or ACL error that was injected in this subtree. A
+        // sequential node has a longer name than `path`, so use the parent for it.
+        let affected_tree = match service_type {
+            ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
+            _ => path,
+        };
+        let spec = ReleaseSpec { max_polls_before_cancel: 6, drop_counter: "dropped", success_counter: "unregistered" };
+        let was_unregistered =
+            self.release(&[affected_tree], registration, mode, spec, ServiceRegistration::unregister).await;
+        if was_unregistered {
+            // This misses a leaked sequential node, whose path differs. `check_at_rest` finds it.
+            self.require(!self.committed_tree_has(path), || {
+                format!("{id} still has a node after `unregister` succeeded")
+            });
         }
     }
 }
