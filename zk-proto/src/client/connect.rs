@@ -63,7 +63,6 @@ impl ClientOptions {
         }
         let with_reason = |server: &Server| (server.clone(), Some(tls::NOT_CONFIGURED.to_string()));
         let servers = servers.iter().map(with_reason).collect();
-        // There is no overall `cause`, so `is_certain` has no meaning.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: false })
     }
 }
@@ -425,21 +424,7 @@ impl<R: Runtime> Builder<R> {
         let limit = self.options.connect_timeout;
         let fails_fast = self.options.fails_fast;
         let client = self.connect_lazy();
-        let ready = async {
-            // Wait for the server's first reply: a handshake alone does not show that the server
-            // accepts this client's requests.
-            let mut first_reply = pin!(client.check_access());
-            // With `fail_fast`, stop waiting once every server has failed.
-            poll_fn(|cx| match first_reply.as_mut().poll(cx) {
-                // Ignore the result. An error means that the session has ended, and `connected`
-                // below reports why.
-                Poll::Ready(_) => Poll::Ready(Ok(())),
-                Poll::Pending if fails_fast => client.poll_all_servers_failed(cx).map(Err),
-                Poll::Pending => Poll::Pending,
-            })
-            .await?;
-            client.connected().await
-        };
+        let ready = wait_until_ready(&client, fails_fast);
         match client.timeout(limit, ready).await {
             Ok(Ok(())) => Ok(client),
             Err(Error::TimedOut { .. }) => Err(client.connect_failure(limit).into()),
@@ -466,4 +451,17 @@ impl<R: Runtime> Builder<R> {
         start(&runtime, driver);
         client
     }
+}
+
+/// Waits for the first reply: a handshake alone does not show that the server accepts requests.
+async fn wait_until_ready(client: &Client, fails_fast: bool) -> Result<(), Error> {
+    let mut first_reply = pin!(client.check_access());
+    poll_fn(|cx| match first_reply.as_mut().poll(cx) {
+        // An error means that the session has ended, and `connected` reports why.
+        Poll::Ready(_) => Poll::Ready(Ok(())),
+        Poll::Pending if fails_fast => client.poll_all_servers_failed(cx).map(Err),
+        Poll::Pending => Poll::Pending,
+    })
+    .await?;
+    client.connected().await
 }

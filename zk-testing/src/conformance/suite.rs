@@ -1,9 +1,12 @@
 //! The conformance suite as a test binary. It has one test for each scenario and [`Setting`]: a
 //! kind of server, and a way to reach it. An *adapter* runs the client on one runtime, such as
-//! tokio.
+//! tokio. Its `Io` resolves names and moves bytes; the `MemoryByIo…` settings inject faults there.
 //!
 //! Scenarios come in groups, and each group tests one [`Layer`]: the adapter, the protocol core or
 //! the recipes. The layer decides in which settings the group runs.
+//!
+//! A *default run* has no arguments that select tests. It includes some tests always, some never,
+//! and a sample of the rest.
 
 use std::{
     any::Any,
@@ -25,7 +28,7 @@ use super::{
     table::GROUPS,
 };
 
-/// A *default run*, without arguments, includes about one in this many of the optional scenarios.
+/// The sample of a default run has about one test in this many.
 const SAMPLE_ONE_IN: u64 = 50;
 
 /// Runs one scenario on an adapter, in a setting.
@@ -155,15 +158,17 @@ impl<A: Adapter> Suite<A> {
 
     fn runs_by_default(&self, setting: Setting, group: &Group, scenario: &Scenario) -> bool {
         let needs = |need| group.needs.contains(&need) || scenario.needs.contains(&need);
-        if needs(Need::OptInForCpuTime) || (needs(Need::OptInOnRealServers) && setting.kind() == ServerKind::Real) {
+        let is_opt_in =
+            needs(Need::OptInForCpuTime) || (needs(Need::OptInOnRealServers) && setting.kind() == ServerKind::Real);
+        if is_opt_in {
             return false;
         }
         let always_runs = match (setting, group.layer) {
             (Setting::Memory, Layer::Adapter | Layer::Core) => true,
             // These settings test the adapter's own `Io`.
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
-            // One adapter is enough for the rest: recipes do no IO, and an adapter reaches real and
-            // in-memory servers through the same sockets.
+            // One adapter is enough for recipes, which do no IO, and for real servers, which use
+            // the same sockets as in-memory ones.
             (Setting::Memory | Setting::Real, _) => self.is_reference,
             _ => false,
         };

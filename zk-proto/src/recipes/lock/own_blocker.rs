@@ -25,7 +25,7 @@ use crate::{
     session::State,
 };
 
-/// The wakers of a client's pending acquires.
+/// The wakers of pending acquires. Each client has one.
 #[derive(Default)]
 struct WaitingAcquires(Arc<Wakers>);
 
@@ -50,7 +50,7 @@ pub(super) fn wake_waiting_acquires(client: &Client) {
 async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     loop {
         let guard = wait_for_possible_blocker(client, parent).await;
-        // Start counting at the next connection: until then, the outage is what blocks the acquire.
+        // Without a writable connection, the outage is what blocks the acquire.
         let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
         client.sleep(timeout).await?;
         let has_writable_connection = client.check_validity().connection.is_some();
@@ -83,7 +83,6 @@ async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {
 
 /// Waits until the client has a guard below `parent` that has been in doubt and keeps its node.
 async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReader {
-    // All handles of a client share one `WaitingAcquires`.
     let acquires = client.shared_value::<WaitingAcquires>();
     let mut registration = acquires.0.registration();
     poll_fn(|cx| {
@@ -104,6 +103,7 @@ fn may_block_acquire(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
     // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
+    // The client deletes an abandoned node by itself. A `deleter` has already begun.
     let will_be_deleted = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !will_be_deleted && client.session() == Some(shared.session)
 }

@@ -179,7 +179,7 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         // Either result is allowed during the delete, but not after it.
         (NO_VIOLATION, vec![deleted(), absent(4..6), present(4..6)]),
         (ONE_VIOLATION, vec![deleted(), present(6..7)]),
-        // No ephemeral node may remain after the run. The unrelated write makes no difference.
+        // No ephemeral node may remain after the run, even if its session has lost a reply.
         (
             ONE_VIOLATION,
             vec![
@@ -239,27 +239,23 @@ fn nodes_may_outlive_an_expiry_only_around_a_leader_change() {
     }
 }
 
+// A lock's holder is identified by its fencing token.
+const FIRST: u64 = 10;
+const SUCCESSOR: u64 = 11;
+
+/// A successful acquire of the lock `/l`.
+fn acquire(id: OpId, seconds: Range<u64>, token: u64) -> Step {
+    op(id, WRITER, seconds, Call::Acquire { lock: "/l".to_owned() }, Outcome::Done(Returned::Token(token)))
+}
+
 #[test]
 fn a_lock_has_one_holder_at_a_time() {
     use locks::check;
     let lock = || "/l".to_owned();
-    // A holder is identified by its fencing token.
-    const FIRST: u64 = 10;
-    const SUCCESSOR: u64 = 11;
-    let acquire =
-        |id, times, token| op(id, WRITER, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
     // The holder's guard claims to be valid until this second.
     let valid_until = |token, until: u64| {
         observed(Observation::LockHeldUntil { lock: lock(), token, client_id: 1, until: until * SECOND })
     };
-    // A successful write under the lock. With `lost`, the writer had certainly lost the lock
-    // before.
-    let guarded_write = |id, token, Version(version), lost| {
-        let outcome = Outcome::nodes([revision(Zxid(i64::from(version) * 10), Version(version), WrittenBy(id))]);
-        op(id, WRITER, one_second_from(id), Call::Guarded { path: "/g".into(), token, lost }, outcome)
-    };
-    let guarded = |id, token, version| guarded_write(id, token, version, false);
-    let guarded_after_loss = |id, token, version| guarded_write(id, token, version, true);
     let first = || acquire(1, 1..2, FIRST);
     let release = op(2, WRITER, 4..6, Call::Release { lock: lock(), token: FIRST }, done());
     let lost = observed(Observation::LockLost { token: FIRST, at: 15 * SECOND });
@@ -279,16 +275,36 @@ fn a_lock_has_one_holder_at_a_time() {
         || [acquire(1, 1..20, FIRST), valid_until(FIRST, 6), acquire(2, 15..16, SUCCESSOR), valid_until(SUCCESSOR, 30)];
     assert_violations(NO_VIOLATION, check, overtaken());
     assert_violations(ONE_VIOLATION, check, overtaken().into_iter().chain([valid_until(FIRST, 21)]));
-    // Tokens grow, and are not shared.
-    assert_violations(ONE_VIOLATION, check, [first(), acquire(2, 3..4, FIRST - 1)]);
+}
+
+#[test]
+fn fencing_tokens_grow_and_are_not_shared() {
+    use locks::check;
+    assert_violations(ONE_VIOLATION, check, [acquire(1, 1..2, FIRST), acquire(2, 3..4, FIRST - 1)]);
     assert_violations(ONE_VIOLATION, check, [acquire(1, 1..4, FIRST), acquire(2, 2..5, FIRST)]);
-    // A former holder must not write. The versions give the order of the writes, so `FIRST` may
-    // write before `SUCCESSOR`, but not after it.
+}
+
+#[test]
+fn a_former_holder_must_not_write() {
+    use locks::check;
+    // A successful write under the lock. With `lost`, the writer had certainly lost the lock
+    // before.
+    let guarded_write = |id, token, Version(version), lost| {
+        let outcome = Outcome::nodes([revision(Zxid(i64::from(version) * 10), Version(version), WrittenBy(id))]);
+        op(id, WRITER, one_second_from(id), Call::Guarded { path: "/g".into(), token, lost }, outcome)
+    };
+    let guarded = |id, token, version| guarded_write(id, token, version, false);
+    let guarded_after_loss = |id, token, version| guarded_write(id, token, version, true);
+
+    // The versions order the writes. `FIRST` may write before `SUCCESSOR`, but not after it.
     assert_violations(NO_VIOLATION, check, [guarded(1, FIRST, Version(1)), guarded(2, SUCCESSOR, Version(2))]);
     assert_violations(ONE_VIOLATION, check, [guarded(1, SUCCESSOR, Version(1)), guarded(2, FIRST, Version(2))]);
     assert_violations(ONE_VIOLATION, check, [guarded_after_loss(1, FIRST, Version(1))]);
-    // No lock node may remain after the run.
-    assert_violations(ONE_VIOLATION, check, [first(), final_children("/l", &["left"])]);
+}
+
+#[test]
+fn no_lock_node_may_remain_after_the_run() {
+    assert_violations(ONE_VIOLATION, locks::check, [acquire(1, 1..2, FIRST), final_children("/l", &["left"])]);
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! Records the replies that the background task of a `KeptNode` receives, and acts on them.
+//! Handles replies for the task that keeps a `KeptNode` in existence, with the caller's data.
 //!
 //! The task works in *steps*. For example, one step pipelines a `setData` with an `exists` that
 //! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
-//! check. If they agree, the node still has the data that was written.
+//! check. If they agree, the node still has the data that was written. `act_on_last_stat`
+//! chooses the next step from that `Stat`, which is `Fresh` if this step has read it.
 //!
 //! A *generation* identifies the data. It grows each time the caller sets new data.
 
@@ -43,6 +44,7 @@ impl Reconciler {
                 // Only now is there a path to watch.
                 self.start_check();
             }
+            // Another client may have changed the data.
             Effect::Read { data, stat } => self.accept_or_overwrite(data, stat),
             // The step has renewed the node's TTL.
             Effect::Touched => {
@@ -61,7 +63,6 @@ impl Reconciler {
         }
     }
 
-    /// Records which data the node has now.
     fn record_write(&mut self, generation: u64, mzxid: Option<Zxid>) {
         // `mzxid` is `None` after a create in a multi, for which servers before 3.9 return no
         // `Stat`. Use the check's `mzxid` then, if version 0 shows that nothing was written since.

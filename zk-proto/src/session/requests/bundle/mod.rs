@@ -12,7 +12,7 @@
 //! ZooKeeper before 3.6 does not support `multiRead`. So the [`Gate`] holds back later requests
 //! until the server has answered its first bundle.
 //!
-//! [`limits`] bounds a bundle's size. [`unbundle`] handles its reply, which [`results`] cuts apart.
+//! A frame is `length, xid, op, body`. A bundle's body has each read's `MultiHeader` and body.
 
 pub(in crate::session) mod limits;
 mod results;
@@ -109,10 +109,10 @@ impl<T> SendQueue<T> {
         bundler.bundling.note_sent_reads(reads);
         self.mark_reads_sent(plan.result_indices, now);
 
-        // The first entry records how many reads the bundle has, and that it needs `multiRead`.
         let first = self.entries.front_mut()?;
         let frame = match plan.multi_read {
             Some(frame) => {
+                // The first entry stands for the whole bundle.
                 first.requests_in_frame = u16::try_from(reads).unwrap_or(u16::MAX);
                 first.required_op = OpSet::of(OpCode::MultiRead);
                 frame
@@ -155,9 +155,8 @@ impl<T> SendQueue<T> {
         let mut reply_bytes = 0;
         for (entry, frame) in self.leading_bundleable_reads().take(max_reads) {
             let read = HashedRead { hash: hash_key.hash(&frame[OP_OFFSET..]), frame };
-            let index = distinct.iter().position(|other| other.is_same_as(&read)).unwrap_or(distinct.len());
-            let is_new = index == distinct.len();
-            if is_new {
+            let duplicate_of = distinct.iter().position(|other| other.is_same_as(&read));
+            if duplicate_of.is_none() {
                 request_bytes += frame.len();
                 reply_bytes += entry.promised_size.map_or(0, PromisedSize::bytes);
             }
@@ -166,9 +165,9 @@ impl<T> SendQueue<T> {
                 break;
             }
             // An entry stores the index in one byte.
-            let Ok(index) = u8::try_from(index) else { break };
+            let Ok(index) = u8::try_from(duplicate_of.unwrap_or(distinct.len())) else { break };
             result_indices.push(index);
-            if is_new {
+            if duplicate_of.is_none() {
                 distinct.push(read);
             }
         }

@@ -1,8 +1,8 @@
 //! Decides what to do after the [transaction](super::transaction) that finishes an item of a work
 //! queue has failed. An *entry* is the item's node.
 //!
-//! The position of the failed operation gives the reason. For example, the first operation checks
-//! the worker's claim on the item, so its failure means that the claim is lost.
+//! The failed operation gives the reason. `CHECK_CLAIM` checks only that the item's *claim*, an
+//! ephemeral node, exists. Another worker's claim may pass too.
 
 use super::{
     ClaimedItem, Disposition, NextStep, Settled,
@@ -19,7 +19,7 @@ impl ClaimedItem<'_> {
     pub(super) async fn handle_failure(&self, error: Error, disposition: Disposition<'_>) -> Result<NextStep, Error> {
         let Error::Multi(failure) = &error else {
             if ErrorClass::of(&error) == ErrorClass::SessionOver {
-                // The claim is an ephemeral node of that session.
+                // The claim has ended with its session.
                 return Ok(NextStep::Return(Settled::ClaimLost));
             }
             // Backs off if the server has throttled the request, and returns other errors.
@@ -45,9 +45,9 @@ impl ClaimedItem<'_> {
     ///
     /// # Errors
     ///
-    /// When the server refuses to show the item or the claim.
+    /// When the server refuses to show the item or the claim, as an ACL may demand.
     async fn explain_changed_version(&self) -> Result<Settled, Error> {
-        // This compares the `czxid`, so a newer entry with the same name gives `false`.
+        // A new entry with the same name gives `false`.
         match self.store.entry_exists(self.item).await {
             Ok(true) => Ok(Settled::ClaimLost),
             // The item is `Gone` if the claim is still held. Otherwise the claim is lost.
