@@ -44,16 +44,19 @@ pub(crate) struct Details {
     server: Option<String>,
     /// For commands with two trees: which one failed, such as "source".
     side: Option<&'static str>,
-    loss_cause: LossCause,
+    loss: Loss,
 }
 
-/// Whether a message says why the connection or session was lost. The client knows the cause, so
-/// [`Failure::explain_loss`] appends it later.
+/// Whether a lost connection or session caused a failure. The client knows why it was lost, so
+/// [`Failure::explain_loss`] appends that reason later.
 #[derive(Clone, Copy, Debug)]
-enum LossCause {
-    NotRequested,
-    Requested,
-    Appended,
+enum Loss {
+    /// No loss is known to have caused the failure.
+    NoneKnown,
+    /// A loss caused the failure, and the message still lacks the reason for that loss.
+    Unexplained,
+    /// The message has the reason.
+    Explained,
 }
 
 /// The exit codes, as `zk --help` lists them.
@@ -89,7 +92,7 @@ impl Failure {
             message: message.to_string(),
             server: None,
             side: None,
-            loss_cause: LossCause::NotRequested,
+            loss: Loss::NoneKnown,
         }))
     }
 
@@ -123,33 +126,33 @@ impl Failure {
 
     fn caused_by_loss(mut self) -> Self {
         if let Self::Details(details) = &mut self {
-            details.loss_cause = LossCause::Requested;
+            details.loss = Loss::Unexplained;
         }
         self
     }
 
-    /// Appends the cause of the client's last connection or session loss to the message. Does so if
-    /// a loss caused this failure, or if this is an `Exit::Connection` failure, such as a timeout,
-    /// and the client is still disconnected.
+    /// Appends why the client last lost its connection or session, if that explains this failure.
     pub(crate) fn explain_loss(mut self, client: &Client) -> Self {
         let Self::Details(details) = &mut self else { return self };
-        let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
-        // Some commands use two clients. If `server` is set, the failure has already been
-        // attributed to one of them, and this client's outage may be unrelated.
-        let is_unattributed = details.server.is_none();
-        let needs_cause = match details.loss_cause {
-            LossCause::Requested => true,
-            LossCause::NotRequested => is_outage && details.exit == Exit::Connection && is_unattributed,
-            LossCause::Appended => false,
+        let is_disconnected = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
+        let needs_cause = match details.loss {
+            Loss::Unexplained => true,
+            Loss::Explained => false,
+            // Some commands use two clients. A failure that already names a server may belong to
+            // the other client.
+            Loss::NoneKnown if details.server.is_some() => false,
+            // For example, a request has timed out while the client was trying to reconnect.
+            Loss::NoneKnown => is_disconnected && details.exit == Exit::Connection,
         };
         if !needs_cause {
             return self;
         }
         if let Some(cause) = client.last_loss() {
             details.message = format!("{} ({cause})", details.message);
-            details.loss_cause = LossCause::Appended;
+            details.loss = Loss::Explained;
         } else {
-            details.loss_cause = LossCause::NotRequested;
+            // The client has recorded no loss, so there is nothing to explain.
+            details.loss = Loss::NoneKnown;
         }
         self
     }
@@ -208,7 +211,7 @@ impl Failure {
             Self::Silent(code) => return ExitCode::from(code),
             Self::Details(details) => details,
         };
-        let Details { exit, subject, message, server, side, loss_cause: _ } = *details;
+        let Details { exit, subject, message, server, side, loss: _ } = *details;
         let code = exit as u8;
         let line = SCRIPT_LINE.with_borrow(Clone::clone);
         let position = line.as_ref().map(|(script, number)| format!("{script}, line {number}"));

@@ -3,6 +3,9 @@
 //!
 //! `explore` runs a test many times, with different faults. A step is one line of the report, such
 //! as a request or a watch event. A point is a step at which a fault can be injected.
+//!
+//! A test must be repeatable, so each run is compared with an earlier one, up to its last fault.
+//! That *baseline* is the run without that fault. A mismatch is a `Difference`.
 
 use std::{error::Error, fmt, thread, time::Duration};
 
@@ -101,7 +104,7 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Reports a failed run. `difference` is where it deviated from an earlier run, if it did.
+    /// Reports a failed run. `difference` is where it deviated from its baseline, if it did.
     pub(super) fn failed(&self, cause: &FailureCause, difference: Option<&Difference>) -> Failure {
         let heading = format!("failed in run {} of {}", self.number, self.planned_runs);
         let mut lines = vec![match self.run.unreached_fault() {
@@ -117,40 +120,48 @@ impl Report<'_> {
 
     /// Returns hints about mistakes in the test itself that may explain the failure.
     fn hints(&self, cause: &FailureCause, difference: Option<&Difference>) -> Vec<String> {
-        let injections = &self.run.plan.injections;
         let mut lines = Vec::new();
-        // Waiting for the client to recover would not help a test that loops or is stuck.
-        let loops_or_is_stuck = matches!(cause, FailureCause::StepLimit(_) | FailureCause::Stalled(_));
-        let unrecovered_fault = if loops_or_is_stuck { None } else { self.run.unrecovered_fault };
+        // A fault may have hit the test's own setup or checks, which then returned the error.
+        let may_be_setup_error = matches!(cause, FailureCause::Error(_)) && !self.run.plan.injections.is_empty();
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
             lines.extend(describe_difference(difference));
         } else if self.run.client_processes.is_empty() {
             lines.push(format!("no client has connected to the cluster\n{HOW_TO_CONNECT}"));
-        } else if let Some(lasting) = unrecovered_fault {
+        } else if let Some(lasting) = self.fault_to_wait_out(cause) {
             lines.push(advise_waiting(lasting, self.run.elapsed));
-        } else if matches!(cause, FailureCause::Error(_)) && !injections.is_empty() {
+        } else if may_be_setup_error {
             lines.push(
                 "a client that only prepares or checks the test needs no faults: cluster.reliable().connect()"
                     .to_owned(),
             );
         }
-        lines.extend(self.outliving_task_hint(cause, unrecovered_fault));
+        if self.suspects_outliving_task(cause) {
+            lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
+        }
         lines
     }
 
-    /// Returns a hint if a simulated process was paused or crashed. Its `tokio::spawn` tasks keep
-    /// running then, and may have caused the failure.
-    fn outliving_task_hint(&self, cause: &FailureCause, unrecovered_fault: Option<LastingFault>) -> Option<String> {
-        // If the client had not recovered yet, the test probably just checked its result too early.
-        // In that case, give the hint only if a spawned task has panicked.
-        let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
-        if unrecovered_fault.is_some() && !has_task_panicked {
-            return None;
+    /// Returns the fault from which a client had not yet recovered, if waiting might have helped.
+    fn fault_to_wait_out(&self, cause: &FailureCause) -> Option<LastingFault> {
+        match cause {
+            // Waiting does not help a test that loops or is stuck.
+            FailureCause::StepLimit(_) | FailureCause::Stalled(_) => None,
+            FailureCause::Panic { .. } | FailureCause::Error(_) | FailureCause::TimeLimit(_) => {
+                self.run.unrecovered_fault
+            }
         }
-        let has_halted_process = self.run.plan.injections.iter().any(|injection| self.halts_process(injection));
-        has_halted_process
-            .then(|| "tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned())
+    }
+
+    /// Returns whether to suspect a `tokio::spawn` task that kept running although its simulated
+    /// process was paused or had crashed.
+    fn suspects_outliving_task(&self, cause: &FailureCause) -> bool {
+        let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
+        let has_probably_checked_too_early = self.fault_to_wait_out(cause).is_some() && !has_task_panicked;
+        if has_probably_checked_too_early {
+            return false;
+        }
+        self.run.plan.injections.iter().any(|injection| self.halts_process(injection))
     }
 
     fn halts_process(&self, injection: &Injection) -> bool {
@@ -174,12 +185,12 @@ impl Report<'_> {
         format!("to run only this one: {RUN_VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
     }
 
-    /// Reports a run that differed from an earlier one before its fault.
+    /// Reports a run that differed from its baseline before its fault.
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
-        let earlier =
+        let baseline =
             if self.run.plan.injections.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
-            "run {} of {} differs from {earlier}, so the test is not repeatable",
+            "run {} of {} differs from {baseline}, so the test is not repeatable",
             self.number, self.planned_runs
         )];
         lines.extend(describe_difference(difference));
@@ -273,6 +284,9 @@ impl Report<'_> {
 
 /// Advises a test to wait longer, because it failed before its client had recovered from a fault.
 /// The program under test may be correct.
+///
+/// All times count from the start of the run: when the fault `ends`, when the client should have
+/// `recovered`, and `now`, when the test failed.
 fn advise_waiting(LastingFault { fault, ends, recovered }: LastingFault, now: Duration) -> String {
     let state = if now < ends {
         format!("while the fault still lasted, for up to {} s more", seconds(ends - now))
@@ -300,6 +314,7 @@ fn outcome(step: &Step) -> String {
         // The recorded outcome already describes these.
         Fault::Lost | Fault::Throttled => return step.outcome.clone(),
         Fault::Slow if injection.variant == Variant::AfterRequest => "the reply is delayed",
+        // The step still happens later, so "not applied" or "not delivered" would be wrong.
         Fault::Slow => return "delayed".to_owned(),
         Fault::Cut => "connection cut",
         Fault::Expired => "cut off until the session has expired",

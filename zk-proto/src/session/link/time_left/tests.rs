@@ -1,19 +1,14 @@
 //! Tests how the time until expiry limits back-offs and attempts to reconnect.
 //!
-//! An *attempt* (or dial) tries to connect to one server, and a *round* is one attempt at each. A
-//! server is *silent* if its last attempt got no answer. The client plans with a *budget*: the time
-//! left, minus a reserve of 1 s for clock differences and delayed replies. The *interval* from one
-//! round's start to the next is half of the budget, so that another round still fits.
+//! An *attempt* (or dial) tries to connect to one server, and a *round* is one attempt at each. The
+//! client plans with a *budget*: the time left, minus a reserve of 1 s for clock differences and
+//! delayed replies.
 //!
 //! Comments give the values of the constants in `timeout_fractions` for a [`TIMEOUT`] of 16 s.
 
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(16);
-
-/// How long the last link took to connect. After a slow connect, attempts get extra time. Zero
-/// keeps that rule out of the tests that are not about it.
-const FAST_CONNECT: Duration = Duration::ZERO;
 
 fn at(seconds: u64) -> Instant {
     Instant::ORIGIN + Duration::from_secs(seconds)
@@ -22,20 +17,6 @@ fn at(seconds: u64) -> Instant {
 /// A session that this process has created itself, and that has no guards, such as held locks.
 fn time_left(left_ms: u64) -> TimeLeft {
     TimeLeft { timeout: TIMEOUT, left: Duration::from_millis(left_ms), is_taken_over: false, guard_time_left: None }
-}
-
-/// Asserts the back-off in milliseconds, for many seeds.
-///
-/// The *ordinary* back-off, here 5 s, is the one that the client would use if the session could not
-/// expire. If the time left requires a lower limit, the client waits for a random 50 to 100 % of
-/// that limit, so that clients do not all dial at once.
-#[track_caller]
-fn assert_backoff(time_left: TimeLeft, round: Round, expected_ms: core::ops::RangeInclusive<u128>) {
-    let ordinary = Duration::from_secs(5);
-    for seed in 0..=255 {
-        let backoff = time_left.backoff(ordinary, round, &mut Rng::new([seed; 32]));
-        assert!(expected_ms.contains(&backoff.as_millis()), "{time_left:?}, {round:?}: {backoff:?}");
-    }
 }
 
 #[test]
@@ -55,7 +36,22 @@ fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() 
     assert_eq!(left(128), None);
 }
 
-/// After a round, the back-off is limited to the interval minus the time that the round took.
+/// Asserts the back-off in milliseconds, for many seeds.
+///
+/// The *ordinary* back-off, here 5 s, is the one that the client would use if the session could not
+/// expire. If the time left requires a lower limit, the client waits for a random 50 to 100 % of
+/// that limit, so that clients do not all dial at once.
+#[track_caller]
+fn assert_backoff(time_left: TimeLeft, round: Round, expected_ms: core::ops::RangeInclusive<u128>) {
+    let ordinary = Duration::from_secs(5);
+    for seed in 0..=255 {
+        let backoff = time_left.backoff(ordinary, round, &mut Rng::new([seed; 32]));
+        assert!(expected_ms.contains(&backoff.as_millis()), "{time_left:?}, {round:?}: {backoff:?}");
+    }
+}
+
+/// The *interval* from one round's start to the next is half of the budget, so that another round
+/// still fits. After a round, the back-off is limited to the interval minus the round's duration.
 #[test]
 fn the_next_round_starts_within_half_of_the_budget() {
     let round_took = |millis| Round::Finished { took: Duration::from_millis(millis) };
@@ -91,7 +87,13 @@ fn a_backoff_within_the_limit_is_unchanged() {
     }
 }
 
-/// The budget is split into equal parts: one for each server that is not silent, one for all silent
+/// How long the last link took to connect. After a slow connect, attempts get extra time. Zero
+/// keeps that rule out of the tests that are not about it.
+const FAST_CONNECT: Duration = Duration::ZERO;
+
+/// A server is *silent* if its last attempt got no answer, and otherwise *responsive*.
+///
+/// The budget is split into equal parts: one for each responsive server, one for all silent
 /// servers together, and one for a retry. A `Candidate` describes the server to be dialled next.
 #[test]
 fn silent_servers_together_use_up_no_more_than_one_part() {
@@ -129,35 +131,6 @@ fn an_attempt_at_the_only_server_leaves_time_for_three_retries() {
     }
 }
 
-/// The `after_expiry` functions apply once the session should have expired. It may have survived if
-/// the ensemble was down, because a restarted ensemble keeps old sessions for one more timeout. So
-/// a round must fit into that time.
-///
-/// One server in each round, here the first, is *favoured* with a long attempt in case it is slow.
-#[test]
-fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
-    for servers in 1..=7 {
-        for seed in 0..=255 {
-            let attempt = |index| {
-                let is_favoured = index == 0;
-                after_expiry::attempt_timeout(TIMEOUT, servers, is_favoured)
-            };
-            let mut rng = Rng::new([seed; 32]);
-            let mut backoff = |round| after_expiry::backoff(TIMEOUT, Duration::from_secs(60), round, &mut rng);
-            let mut took: Duration = (0..servers).map(attempt).sum();
-            took += (1..servers).map(|_| backoff(Round::InProgress { targets: servers })).sum::<Duration>();
-
-            let round_duration = took + backoff(Round::Finished { took });
-
-            // The attempts take up to 3/4 of the timeout. The back-offs between them add 1/20
-            // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
-            // is 86 % in all.
-            assert!(round_duration <= TIMEOUT * 9 / 10, "{servers} servers: {round_duration:?}");
-            assert!(attempt(0) == TIMEOUT / 2, "the favoured server should get half the timeout");
-        }
-    }
-}
-
 /// A client can *take over* a session that another process has created. It does not know when that
 /// process last reached a server, so far less than 16 s may be left. The attempt and the back-off
 /// are therefore each limited to a quarter of the timeout.
@@ -180,7 +153,8 @@ fn an_attempt_gets_twice_the_time_that_the_last_link_took_to_connect() {
     let silent = Candidate { is_silent: true, silent_servers: 4, servers: 4 };
     let attempt =
         |last_connect_time| time_left(0).attempt_timeout(silent, Duration::from_millis(last_connect_time)).as_millis();
-    // The normal limit: `MIN_ATTEMPT_BUDGET` (1,600 ms) / 2 parts / 4 silent servers.
+    // Normally, half of `MIN_ATTEMPT_BUDGET` (1,600 ms) is kept for a retry, and the four silent
+    // servers share the other half.
     assert_eq!(attempt(0), 200);
     assert_eq!(attempt(300), 2 * 300);
     assert_eq!(attempt(5_000), 1_600, "`MAX_EXTENDED_ATTEMPT` limits the extra time");
@@ -203,6 +177,11 @@ fn guards_shorten_only_attempts_at_silent_servers() {
     assert_eq!(attempt(silent), Duration::from_millis(400));
 }
 
+/// The `after_expiry` functions apply once the session should have expired. It may have survived if
+/// the ensemble was down, because a restarted ensemble keeps old sessions for one more timeout. So
+/// a round must fit into that time.
+///
+/// One server in each round, here the first, is *favoured* with a long attempt in case it is slow.
 #[test]
 fn a_round_after_the_expiry_takes_three_quarters_of_the_timeout() {
     let attempts =
@@ -210,4 +189,31 @@ fn a_round_after_the_expiry_takes_three_quarters_of_the_timeout() {
 
     // The favoured server gets half the timeout, and the others share a quarter.
     assert_eq!(attempts, [8, 2, 2]);
+}
+
+/// A round after the expiry fits into one timeout even with its back-offs.
+#[test]
+fn a_restarted_ensemble_is_found_before_it_expires_the_session() {
+    for servers in 1..=7 {
+        for seed in 0..=255 {
+            let attempt = |index| {
+                let is_favoured = index == 0;
+                after_expiry::attempt_timeout(TIMEOUT, servers, is_favoured)
+            };
+            let mut rng = Rng::new([seed; 32]);
+            let mut backoff = |round| after_expiry::backoff(TIMEOUT, Duration::from_secs(60), round, &mut rng);
+            let attempts: Duration = (0..servers).map(attempt).sum();
+            let between_attempts: Duration =
+                (1..servers).map(|_| backoff(Round::InProgress { targets: servers })).sum();
+            let took = attempts + between_attempts;
+
+            let round_duration = took + backoff(Round::Finished { took });
+
+            // The attempts take up to 3/4 of the timeout. The back-offs between them add 1/20
+            // (`ALL_BACKOFFS_IN_ROUND`), and the final one 1/16 (`BACKOFF_AFTER_SLOW_ROUND`). That
+            // is 86 % in all.
+            assert!(round_duration <= TIMEOUT * 9 / 10, "{servers} servers: {round_duration:?}");
+            assert!(attempt(0) == TIMEOUT / 2, "the favoured server should get half the timeout");
+        }
+    }
 }

@@ -4,6 +4,11 @@
 //!   example, a connect request must carry the last zxid of the session's replies.
 //! * [`WireChecker::check_read`] checks replies against their requests and the committed history.
 //!
+//! After a reconnect, a client *restores* its watches: it sends `setWatches` with a zxid, and the
+//! server reports the changes since then. That is normally the zxid of the connect request, because
+//! an older one could repeat events. But if the previous restore may not have finished, events may
+//! still be missing, so the client may start from the same zxid as it did then.
+//!
 //! Each simulated process is a client. In messages, `P1` is a process and `C1` a connection.
 
 mod consistency;
@@ -89,8 +94,8 @@ struct Credentials {
 struct Zxids {
     /// The last zxid that the client claimed to have seen, in its connect request.
     claimed: Zxid,
-    /// The lowest zxid that `setWatches` may carry. The server reports the changes after that zxid,
-    /// so a lower one could repeat events.
+    /// The lowest zxid from which the client may restore its watches: `claimed`, or the minimum of
+    /// an unfinished earlier restore.
     min_set_watches: Zxid,
     /// The last zxid that the process had seen on read-only servers when it opened the connection.
     /// A session that began on such a server cannot be resumed elsewhere. The client then asks for
@@ -116,8 +121,8 @@ struct ConnectionChecker {
     timing: Timing,
     credentials: Credentials,
     zxids: Zxids,
-    /// Whether the client has written a request other than a ping, auth, SASL, `closeSession`, or a
-    /// `setWatches` with `SET_WATCHES_XID`.
+    /// Whether the client has written a request other than the session's own: pings, auth, SASL,
+    /// `closeSession`, and those that restore watches.
     has_sent_application_request: bool,
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
@@ -207,13 +212,19 @@ struct ClientRecords {
     last_read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// The zxid in a process's `setWatches`, if its connection broke while it was restoring
-    /// watches. Some events may still be missing, so the next `setWatches` may use the same zxid.
+    /// For each process whose last restore may not have finished, the `min_set_watches` of that
+    /// connection.
     interrupted_set_watches: BTreeMap<u32, Zxid>,
     /// The processes whose `setWatches` was throttled on their latest connection.
     throttled_set_watches: BTreeSet<u32>,
     /// The errors that servers have sent. Other checks allow a recipe to fail only with these.
     refusal_log: RefusalLog,
+}
+
+impl ClientRecords {
+    fn last_reply_zxid_of(&self, session: SessionId) -> Zxid {
+        self.last_reply_zxid.get(&session).copied().unwrap_or_default()
+    }
 }
 
 /// The time, and where events are recorded.
@@ -227,12 +238,6 @@ pub(crate) struct Recorder<'a> {
 impl Recorder<'_> {
     fn trace_line(&mut self, line: impl FnOnce() -> String) {
         self.trace.add_line(self.now, line);
-    }
-}
-
-impl ClientRecords {
-    fn last_reply_zxid_of(&self, session: SessionId) -> Zxid {
-        self.last_reply_zxid.get(&session).copied().unwrap_or_default()
     }
 }
 
@@ -302,19 +307,25 @@ impl WireChecker {
     /// Records that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(connection) = self.connections.remove(&id) else { return };
-        if let Stage::Connecting(session) = connection.stage {
+        match connection.stage {
             // An unanswered handshake suggests a stalled server, which may apply a write long after
             // the client has disconnected. Other checks then tolerate such writes.
-            self.clients.refusal_log.handle_unanswered_handshake(session, now);
-        }
-        if let Stage::Open(_) | Stage::OutOfOrder = connection.stage {
-            let was_throttled = self.was_set_watches_throttled(connection.process);
-            if connection.may_be_restoring_watches(now) || was_throttled {
-                // The next connection may restore watches from the same zxid.
-                self.clients.interrupted_set_watches.insert(connection.process, connection.zxids.min_set_watches);
-            } else {
-                self.clients.interrupted_set_watches.remove(&connection.process);
+            Stage::Connecting(session) => {
+                self.clients.refusal_log.handle_unanswered_handshake(session, now);
             }
+            Stage::Open(_) | Stage::OutOfOrder => self.record_restore_progress(&connection, now),
+            Stage::New | Stage::FourLetterWord | Stage::Refused => {}
+        }
+    }
+
+    /// Records whether a closed connection may have left watches unrestored, because it was closed
+    /// too early or the server throttled `setWatches`.
+    fn record_restore_progress(&mut self, closed: &ConnectionChecker, now: Instant) {
+        let was_throttled = self.was_set_watches_throttled(closed.process);
+        if closed.may_be_restoring_watches(now) || was_throttled {
+            self.clients.interrupted_set_watches.insert(closed.process, closed.zxids.min_set_watches);
+        } else {
+            self.clients.interrupted_set_watches.remove(&closed.process);
         }
     }
 

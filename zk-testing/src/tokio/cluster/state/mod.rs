@@ -10,8 +10,13 @@
 //! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
 //! that injects them.
 //!
-//! Idle clients skip their heartbeats, so that virtual time passes quickly. The methods for that
-//! are in [`heartbeats`].
+//! So that virtual time passes quickly, the cluster suspends two kinds of periodic work, through
+//! each client's [`Idling`] hooks:
+//!
+//! * Idle clients skip their [`heartbeats`]. Their sessions cannot expire meanwhile, so heartbeats
+//!   must resume before a client is disconnected.
+//! * Recipes *recheck* their nodes, because a server withholds watch events for nodes that a client
+//!   may not read. Rechecks are on hold until some ACL restricts reading.
 
 mod heartbeats;
 mod shared;
@@ -64,9 +69,7 @@ pub(super) struct ClusterState {
     /// When the timer task wakes by itself.
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Test hooks of the clients whose rechecks are suspended. A server withholds watch events for
-    /// nodes that a client may not read, so recipes periodically *recheck* their nodes. That is
-    /// unnecessary until some ACL restricts reading.
+    /// The hooks of the clients whose rechecks are on hold.
     rechecks_on_hold: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
@@ -287,9 +290,13 @@ impl ClusterState {
         }
     }
 
-    /// Passes a connection's input to the server.
+    /// Passes a connection's input to the server. That may need several turns: a tap passes one
+    /// frame at a time, and the server takes frames only while it has room for their replies.
     fn feed_server(&mut self, id: ConnectionId, now: Instant) {
-        while !self.is_paused {
+        if self.is_paused {
+            return;
+        }
+        loop {
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let made_progress = connection.forward_input(id, &mut self.server, now);
             let is_done = connection.link.input.is_empty() || !made_progress;
@@ -308,15 +315,19 @@ impl ClusterState {
         }
     }
 
-    /// Moves the server's output for a connection to its link, and then calls `close_if_ended`.
+    /// Moves the server's output for a connection to its link, and closes the connection if it has
+    /// ended. A paused server only closes.
     fn send_and_close_if_ended(&mut self, id: ConnectionId, now: Instant) {
+        // A tap may react to the output with a fault that has to expire the session.
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
             return;
         }
-        while !self.is_paused {
-            let Some(bytes) = self.server.poll_transmit(id) else { break };
+        if self.is_paused {
+            return self.close_if_ended(id, now);
+        }
+        while let Some(bytes) = self.server.poll_transmit(id) {
             let due = match tap {
                 Some(tap) => tap.handle_output(&bytes, &mut self.server, link, self.delay, now),
                 None => link.send(bytes, self.delay, now),
