@@ -85,8 +85,7 @@ impl Commit {
                 None => return Ok(WriteAttempt::TimedOut),
             }
         }
-        // The `multi` checks that the paths in `must_stay_absent` still do not exist.
-        // `prior_states` describes the nodes to be changed, for comparison after a lost reply.
+        // Reads the ancestors of absent nodes. `prior_states` is for the check after a lost reply.
         let Some(Preconditions { must_stay_absent, prior_states }) =
             retries.retry_step(|| self.preconditions()).await?
         else {
@@ -105,6 +104,7 @@ impl Commit {
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
+        // A resend stops a late copy for good only if it raises a version.
         conditional::write(&client, ResendEffect::of(&plan.ops), send, check).await
     }
 
@@ -153,6 +153,8 @@ impl Commit {
 
     /// Looks for proof that a transaction whose reply was lost has not been applied. Either all
     /// nodes were written or none, so one node that lacks the write is enough.
+    ///
+    /// Never returns `Applied`: another client may have written the same data (`Content::Shared`).
     async fn check_after_lost_reply(&self, prior_states: &[(&str, PriorState)]) -> Result<Verdict, Error> {
         for (path, before) in prior_states {
             let found = Found::read_after_sync(&self.client, path).await?;
@@ -160,15 +162,13 @@ impl Commit {
             // child list of its parent rules that out.
             let parent = match (before, path::parent(path)) {
                 (PriorState::Absent(_), Some(parent)) => self.client.exists(parent).resend().retry_throttled().await?,
-                (PriorState::Absent(_) | PriorState::Present { .. }, _) => None,
+                (PriorState::Absent(_), None) | (PriorState::Present { .. }, _) => None,
             };
             let written = match self.nodes.get(*path) {
                 Some(Node { intent: Intent::Write(data), .. }) => Some(&data[..]),
                 _ => None,
             };
             let after = CurrentState::new(found.as_ref(), parent.as_ref());
-            // Data that differs from `written` can disprove the write. Equal data cannot prove it:
-            // `Content::Shared` says that another client may have written the same.
             match evidence::verdict(*before, written, Content::Shared, after) {
                 Verdict::Unknown => {}
                 verdict => return Ok(verdict),

@@ -1,15 +1,23 @@
 //! Tests of [`Liveness`], for a session with a timeout of 12 s whose connect request was sent at
 //! time 0. Times are milliseconds.
 //!
-//! A reply *confirms* that the session was alive when its request was sent. [`ConfirmedBy`] says
-//! which replies count. A *holder* is a client with a lock or another guard. For safety, it loses
-//! its guards a *margin* before the session can expire. The default margin is 3 s, so guards are
-//! valid for 9 s after the last confirmed message.
+//! A reply *confirms* that the session was alive when its request was sent. The *rule*,
+//! [`ConfirmedBy`], says which replies count:
+//!
+//! * `AnyReply`: on an ordinary ZooKeeper server.
+//! * `SyncOrWrite`: on an overloaded server that may have lost its leader.
+//! * `PingOrWrite`: on ClickHouse Keeper.
+//! * `Nothing`: on a read-only server.
+//! * `AnyLocalReply`: on a read-only server that has created the session.
+//!
+//! A *holder* is a client with a lock or another guard. For safety, it loses its guards a *margin*
+//! before the session can expire. The default margin is 3 s, so guards are valid for 9 s after the
+//! last confirmed message.
 //!
 //! An idle client pings every 3 s. But only the leader expires sessions, and a follower that is cut
 //! off from it keeps answering pings and reads. So a holder also sends a *periodic `sync`*. Such a
 //! follower cannot answer that, nor any later request, because replies keep their order.
-//! A `sync` is due every 1.5 s, half of the margin (see `SYNCS_PER_TIMEOUT`).
+//! A `sync` is due every 1.5 s, half of the margin.
 
 use super::*;
 
@@ -93,43 +101,62 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
     }
 }
 
+/// A client whose server falls silent after its connect response, which arrives at `round_trip`.
+struct Silence {
+    has_guards: bool,
+    margin: Option<u64>,
+    round_trip: u64,
+}
+
+impl Silence {
+    #[track_caller]
+    fn assert_leaves_at(self, millis: u64) {
+        let Self { has_guards, margin, round_trip } = self;
+        let liveness = Liveness { has_guards, ..connected_with(ConfirmedBy::AnyReply, margin, round_trip) };
+        assert_eq!(liveness.leave_at(), Some(at(millis)));
+    }
+}
+
+/// Two thirds of the timeout, which leaves one third to reconnect.
+const TOLERATED_SILENCE: u64 = 8_000;
+
+#[test]
+fn a_client_without_guards_tolerates_silence_for_two_thirds_of_the_timeout() {
+    for round_trip in [0, 300] {
+        Silence { has_guards: false, margin: None, round_trip }.assert_leaves_at(round_trip + TOLERATED_SILENCE);
+    }
+}
+
+#[test]
+fn a_margin_above_the_default_shortens_the_tolerated_silence_by_the_excess() {
+    let margin = Some(11_000);
+    // The margin is capped at half the timeout.
+    let capped_margin = 6_000;
+    let default_margin = 3_000;
+    let excess = capped_margin - default_margin;
+
+    Silence { has_guards: false, margin, round_trip: 0 }.assert_leaves_at(TOLERATED_SILENCE - excess);
+}
+
 #[test]
 fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
-    #[derive(Clone, Copy, Debug)]
-    struct Case {
-        has_guards: bool,
-        margin: Option<u64>,
-        round_trip: u64,
-        leave_at: u64,
-    }
-    // The connect response arrives one round trip after time 0, and then the server is silent.
     let valid_until = 9_000;
-    let max_silence = 8_000;
-    let min_silence = 4_000;
-    let table = [
-        // Without guards, the client tolerates 8 s of silence. That leaves a third of the timeout
-        // to reconnect.
-        Case { has_guards: false, margin: None, round_trip: 0, leave_at: max_silence },
-        Case { has_guards: false, margin: None, round_trip: 300, leave_at: 300 + max_silence },
-        // A holder must have reconnected at 9 s. For that, it reserves a sixth of the timeout
-        // (2 s), plus twice the duration of its last connect (two round trips, or 600 ms).
-        Case { has_guards: true, margin: None, round_trip: 0, leave_at: valid_until - 2_000 },
-        Case { has_guards: true, margin: None, round_trip: 300, leave_at: valid_until - 2_000 - 2 * 600 },
-        // With a slow connect or a large margin, that rule would give the server no time to answer
-        // the ping sent at 3 s. So a holder always tolerates 4 s of silence, a third of the
-        // timeout.
-        Case { has_guards: true, margin: None, round_trip: 1_500, leave_at: 1_500 + min_silence },
-        Case { has_guards: true, margin: Some(5_000), round_trip: 300, leave_at: 300 + min_silence },
-        // A larger margin ends the validity earlier, so even a client without guards leaves
-        // earlier. A margin of 11 s is capped at 6 s (half the timeout), which is 3 s more than the
-        // default.
-        Case { has_guards: false, margin: Some(11_000), round_trip: 0, leave_at: max_silence - 3_000 },
-    ];
-    for row @ Case { has_guards, margin, round_trip, leave_at } in table {
-        let liveness = Liveness { has_guards, ..connected_with(ConfirmedBy::AnyReply, margin, round_trip) };
+    for round_trip in [0, 300] {
+        let connect_time = 2 * round_trip;
+        // A holder reserves a sixth of the timeout, plus twice the duration of its last connect.
+        let reserve = 2_000 + 2 * connect_time;
 
-        assert_eq!(liveness.leave_at(), Some(at(leave_at)), "{row:?}");
+        Silence { has_guards: true, margin: None, round_trip }.assert_leaves_at(valid_until - reserve);
     }
+}
+
+/// Even with a slow connect or a large margin, the server gets time to answer the ping sent at 3 s.
+#[test]
+fn a_holder_tolerates_silence_for_at_least_a_third_of_the_timeout() {
+    let min_silence = 4_000;
+
+    Silence { has_guards: true, margin: None, round_trip: 1_500 }.assert_leaves_at(1_500 + min_silence);
+    Silence { has_guards: true, margin: Some(5_000), round_trip: 300 }.assert_leaves_at(300 + min_silence);
 }
 
 #[test]

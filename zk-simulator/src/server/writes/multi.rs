@@ -1,9 +1,12 @@
 //! The operation `multi`: its sub-operations and its results.
 //!
-//! A real server decodes the sub-operations into the Java client's classes. Up to 3.8, these choose
-//! the kind of a create by its mode alone, so a `create2` becomes a plain `create`. 3.9 also looks
-//! at the operation code in the header. This module imitates such quirks, and the order of the
-//! checks.
+//! Servers differ in how they decode a multi, and in the order of their checks. This module
+//! imitates each [`Version`]. Two of them are ClickHouse Keeper: the old `Keeper` sorts before
+//! ZooKeeper 3.4, and the current `Keeper26` after 3.9.
+//!
+//! A create has an operation code, such as `create2`, and a *mode*, such as `Container`. From these
+//! the server derives its *kind*, which decides, for example, whether the result has a `Stat`. Up
+//! to 3.8, only the mode counts, so a `create2` becomes a plain `create`. 3.9 looks at both.
 
 use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},

@@ -16,14 +16,15 @@ use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
     ///
-    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims). Returning `None` for
-    /// such an item would look like a lost race.
+    /// The caller must divert an item that was claimed too often: it would take `None` for a lost
+    /// race, and enlarge its next batch.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {
             // To increment the entry's version, the claim rewrites its data. So read that first.
             let Some(item) = self.store.read_entry(session, name).await? else {
-                return Ok(self.delivery_for(name, ClaimOutcome::EntryGone));
+                self.forget_entry(name);
+                return Ok(None);
             };
             target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
         }
@@ -56,8 +57,7 @@ impl WorkQueue {
         ClaimTarget::new(&self.store, session, &self.claims_path, name)
     }
 
-    /// Returns the delivery if this worker has won the claim. If the entry `name` turned out to be
-    /// gone, removes it from the cached child list.
+    /// Returns the delivery if this worker has won the claim. Forgets an entry that is gone.
     pub(super) fn delivery_for(&self, name: &str, claimed: ClaimOutcome) -> Option<Delivery> {
         match claimed {
             ClaimOutcome::Won(claim_node, item) => {
@@ -68,13 +68,17 @@ impl WorkQueue {
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offer_history))
             }
             ClaimOutcome::EntryGone => {
-                // Do not wait for the `NodeDeleted` event to update the cached list: servers
-                // withhold it if the client may not read the node.
-                self.store.list_cache.remove_entry(name);
+                self.forget_entry(name);
                 None
             }
             ClaimOutcome::HeldByOther | ClaimOutcome::EntryOrClaimChanged => None,
         }
+    }
+
+    /// Removes a deleted entry from the cached child list. Its `NodeDeleted` event may never come:
+    /// servers withhold it if the client may not read the node.
+    fn forget_entry(&self, name: &str) {
+        self.store.list_cache.remove_entry(name);
     }
 
     /// Returns whether each claim increments the version of its entry.

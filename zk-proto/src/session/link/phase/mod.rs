@@ -81,6 +81,7 @@ pub(in crate::session) struct Accepted {
     /// When the connect request was sent.
     pub(crate) sent_at: Instant,
     pub(crate) read_only: bool,
+    /// Whether the session kept its id.
     pub(crate) resumed: bool,
     /// Whether the response lacked the read-only flag. The server is then another implementation,
     /// such as ClickHouse Keeper, or older than 3.4.
@@ -91,7 +92,7 @@ impl Accepted {
     /// Returns which replies on this link confirm that the session is alive.
     pub(super) fn confirmation_rule(&self, identity: &Identity) -> ConfirmedBy {
         match self {
-            // The quorum knows a resumable session, and can expire it without this server noticing.
+            // Other servers know the session too, and can expire it without this one noticing.
             Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::Nothing,
             // Only this server knows the session, so no leader can expire it.
             Self { read_only: true, .. } => ConfirmedBy::AnyLocalReply,
@@ -106,9 +107,9 @@ impl Accepted {
 pub(in crate::session) struct Exchange {
     pub(super) mechanism: Box<dyn Mechanism>,
     pub(crate) outgoing: Option<Bytes>,
-    /// Whether the server's next reply completes the exchange, whatever its token.
+    /// Whether the mechanism has produced its last token.
     pub(crate) is_last_step: bool,
-    /// Whether the mechanism has deferred its next token, so that the session waits for it.
+    /// Whether the session waits for the mechanism's next token.
     pub(crate) deferred: bool,
 }
 
@@ -158,8 +159,8 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns how many addresses the server's host name has. Returns 0 unless a connect attempt is
-    /// in progress, and has opened its TCP connection.
+    /// Returns how many addresses need a dial each. That is 0 until TCP has connected, because up
+    /// to then one dial tries them all.
     pub(super) fn address_count(&self) -> usize {
         match self {
             // TLS is the only stage of dialling that follows the TCP connect.

@@ -20,9 +20,9 @@ use crate::{
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // Both times can be zero, because dials fail at once if there is no route to the host.
-        let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
-        if !self.any_failed_with(Obstacle::Unreachable) || !is_mostly_unreachable {
+        // Without a route to the host, dials fail at once, so an unreachable time of 0 counts too.
+        let is_mostly_slow = !self.slow_time().is_zero() && self.slow_time() >= self.unreachable_time();
+        if !self.any_failed_with(Obstacle::Unreachable) || is_mostly_slow {
             return None;
         }
         // TCP connects to a hung server also time out, once its accept queue is full.
@@ -33,19 +33,24 @@ impl Outage<'_> {
         Some(Verdict { cause: LossCause::NetworkLost, is_certain })
     }
 
+    /// Returns whether TCP acknowledged all bytes on the lost connection, but no reply came.
+    fn host_seems_up(&self) -> bool {
+        self.lost_link.is_acked_but_unanswered
+    }
+
     fn is_server_hung(&self) -> bool {
-        self.lost_link.is_acked_but_unanswered && self.any_failed_with(Obstacle::Slow(Stage::Handshake))
+        self.host_seems_up() && self.any_failed_with(Obstacle::Slow(Stage::Handshake))
     }
 
     /// Returns whether dials found every server unreachable. That proves nothing if there is only
     /// one, because its host may be down.
     fn dials_prove_network_loss(&self) -> bool {
         let are_all_unreachable = self.all_failures_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
-        are_all_unreachable && self.lost_link.server_count > 1 && !self.lost_link.is_acked_but_unanswered
+        are_all_unreachable && self.lost_link.server_count > 1 && !self.host_seems_up()
     }
 
-    /// Returns whether TCP failed to deliver bytes on the lost connection, and dials found all
-    /// other servers unreachable. Again, a single server proves nothing.
+    /// Returns whether TCP failed to deliver bytes on the lost connection, so that its server
+    /// counts as unreachable, and dials found all others unreachable. One server proves nothing.
     fn lost_packets_prove_network_loss(&self) -> bool {
         // Servers may be slow for a moment when the network works again. So tolerate slow dials, as
         // long as the unreachable time clearly dominates.
