@@ -20,9 +20,9 @@
 //! all leases.
 //!
 //! A *try* is a call that does not wait (`WhenBusy::Return`). Of two concurrent tries, one could
-//! find the lock taken and fail, although leases are free. So a try for one lease skips the lock if
-//! it can: it creates its node, and succeeds if the older nodes leave room. A [`HolderLimit`]
-//! decides that by sequence numbers, so only Curator's layout has one.
+//! find the lock taken and fail, although leases are free. So a try for one lease under a fixed
+//! maximum skips the lock: it creates its node, and succeeds if the older nodes leave room. A
+//! [`HolderLimit`] decides that by sequence numbers, so only Curator's layout has one.
 
 use super::{
     Maximum, Semaphore, SemaphoreError, SemaphoreLayout,
@@ -140,11 +140,11 @@ impl Semaphore {
         if !self.snapshot(session).await?.has_room(count) {
             return Ok(Some(Attempt::Busy));
         }
-        if count != 1 {
-            return Ok(None);
-        }
-        let Maximum::Fixed(max) = self.max else { return Ok(None) };
-        let Some(limit) = self.layout.holder_limit(max) else { return Ok(None) };
+        let limit = match self.max {
+            Maximum::Fixed(max) if count == 1 => self.layout.holder_limit(max),
+            _ => None,
+        };
+        let Some(limit) = limit else { return Ok(None) };
         self.try_one_lease(session, limit).await.map(Some)
     }
 
@@ -154,7 +154,7 @@ impl Semaphore {
         if self.lock_queue.is_busy().await? {
             return Ok(Attempt::Busy);
         }
-        // Give up early if this client already has as many tries in progress as there are leases.
+        // If `max_holders` tries of this client are in `create_and_count`, a later node cannot win.
         let Some(pending) = PendingTry::begin(&self.lock_queue.client, session, &self.leases_path, limit.max_holders)
         else {
             return Ok(Attempt::Busy);
@@ -287,17 +287,13 @@ impl Semaphore {
     async fn create_lease(&self, session: SessionId) -> Result<OwnNode, Error> {
         let (prefix, mode) =
             self.layout.lease_name_and_mode(new_node_guid(&self.lock_queue.client, session, &self.leases_path));
-        let data = &*self.data;
-        let acl = self.lock_queue.acl.as_deref();
-        // Whether a missing parent of `leases_path` is created as a container.
-        let has_outer_container = self.lock_queue.has_outer_container;
         let spec = NodeSpec {
             parent: &self.leases_path,
-            has_outer_container,
+            has_outer_container: self.lock_queue.has_outer_container,
             prefix: &prefix,
             is_unique: true,
-            data,
-            acl,
+            data: &self.data,
+            acl: self.lock_queue.acl.as_deref(),
             mode,
         };
         protected::create(&self.lock_queue.client, session, &spec).await

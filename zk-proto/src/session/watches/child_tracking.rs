@@ -89,13 +89,16 @@ impl ChildTracker {
     }
 }
 
+fn is_plain_persistent<W>(watch: &Watch<W>) -> bool {
+    watch.kind == WatchKind::Persistent
+}
+
 impl<W: Clone> Registry<W> {
     /// Starts a tracker if a recursive watch may have replaced a persistent one on `path`. All
     /// changes up to `baseline` have been reported.
     pub(super) fn track_children_if_replaced(&mut self, path: PathKey, baseline: Zxid) {
         let is_replaced = !self.server_keeps_all_kinds && self.paths.get(path).on_server.contains(List::Recursive);
-        let is_active_persistent =
-            |watch: &Watch<W>| watch.kind == WatchKind::Persistent && watch.stage == Stage::Confirmed;
+        let is_active_persistent = |watch: &Watch<W>| is_plain_persistent(watch) && watch.stage == Stage::Confirmed;
         if !is_replaced || self.child_trackers.contains_key(&path) || !self.has_watch(path, is_active_persistent) {
             return;
         }
@@ -110,9 +113,8 @@ impl<W: Clone> Registry<W> {
     }
 
     pub(super) fn stop_tracking_children_if_unused(&mut self, path: PathKey) {
-        let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
         // Most sessions have no trackers, and skip the search.
-        if !self.child_trackers.is_empty() && !self.has_watch(path, is_persistent) {
+        if !self.child_trackers.is_empty() && !self.has_watch(path, is_plain_persistent) {
             self.child_trackers.remove(&path);
         }
     }
@@ -173,8 +175,7 @@ impl<W: Clone> Registry<W> {
     /// Sends a `NodeChildrenChanged` to the persistent watches on `path`, which stay set.
     fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
         let text = Text::from(server_path);
-        let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
-        self.slots.fire(&mut self.paths.get_mut(path).watches, is_persistent, |watch| {
+        self.slots.fire(&mut self.paths.get_mut(path).watches, is_plain_persistent, |watch| {
             let kind = WatchedEventKind::NodeChildrenChanged;
             notify(watch.handle.clone(), WatchedEvent { kind, path: watch.strip_chroot(&text), zxid: None });
         });
@@ -191,7 +192,7 @@ impl<W: Clone> Registry<W> {
     /// Updates the tracker of `path`, if any, for an event that the server has sent for that path.
     /// Returns whether the path's persistent watches get the event. One-shot watches always do.
     ///
-    /// `follows_derived_event` is true in step 2 of the example above.
+    /// `follows_derived_event` means that the previous event caused a derived one for `path`.
     pub(super) fn track_and_deduplicate(
         &mut self,
         kind: WatchedEventKind,
@@ -200,7 +201,8 @@ impl<W: Clone> Registry<W> {
         follows_derived_event: bool,
     ) -> PersistentDelivery {
         if self.server_keeps_persistent_watch(path) {
-            // This server replaces no watches and has a persistent one here: no tracker is needed.
+            // A server that keeps both kinds still needs a tracker if it was sent only the
+            // recursive watch. This one has the persistent watch too.
             self.child_trackers.remove(&path);
             return self.suppress_if_catch_up(kind, zxid);
         }

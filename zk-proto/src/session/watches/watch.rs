@@ -1,15 +1,17 @@
 //! One watch of one caller, as the session stores it in [`slots`](super::slots).
 //!
-//! Before 3.9, a watched read of `/a` would replace a persistent or recursive watch on `/a`. So the
-//! session may omit the read's watch flag, and feed the new watch from the existing one's events.
-//! The new watch is then *carried*, and the existing one is its *carrier*.
+//! Before 3.9, a new watch on `/a` would replace a persistent or recursive one there. So the
+//! session may feed the new, *carried* watch from the events of the existing one, its *carrier*. A
+//! read then omits its watch flag, and a persistent watch requests its recursive carrier again.
+//!
+//! A path's watches form a linked list of *groups*, each a doubly linked list of slot indices.
 
 use super::slots::{NO_SLOT, PathKey};
 use crate::{Chroot, request::WatchKind, wire::Text};
 
 #[derive(Debug)]
 pub(super) struct Watch<W> {
-    /// Tells this watch from earlier ones in its slot.
+    /// Tells this watch from earlier ones in its slot. Set on insertion.
     pub(super) generation: u32,
     /// The next watch of the same [group](Self::group).
     pub(super) next: u32,
@@ -75,10 +77,9 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind that the request asks the server for.
+    /// Returns the kind that the unanswered request asks for or, once confirmed, `self.kind`.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
-            // A plain persistent watch would replace its recursive carrier.
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,
             kind => kind,
         }

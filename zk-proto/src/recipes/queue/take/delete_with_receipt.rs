@@ -67,7 +67,7 @@ impl Store {
         receipts_path: &str,
     ) -> Result<DeleteOutcome, Error> {
         let receipt = self.receipt_for_delete(session, item, acl, receipts_path);
-        // `send` runs first, and hands the receipt on to `resolve`, which has to change it.
+        // The tracker must begin before `send` runs. `resolve` then gets it, with `send`'s output.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
             (receipt, result)
@@ -108,8 +108,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // The guard deletes the receipt in any case. If the session has many ephemeral
-                // nodes, this sends an extra delete first, so that receipts do not pile up.
+                // The guard's delete waits behind queued requests. If ephemeral nodes pile up, this
+                // sends an extra one ahead of them.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -151,7 +151,7 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let prepare_resend = |error| self.prepare_resend(error, receipts_path);
-        // If the receipt is missing and a late copy is possible, resend, so that the copy fails.
+        // The guard has its own tracker. If a late copy may come, it resends to make that fail.
         let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a

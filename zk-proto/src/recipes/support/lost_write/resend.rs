@@ -67,8 +67,8 @@ impl LateWriteTracker {
     /// delete too. If the node still exists, resends the delete in two cases:
     ///
     /// * A server may have stalled (`may_be_late`).
-    /// * The client has left `session`. A local or ClickHouse Keeper session may still be alive, so
-    ///   its lost delete can still land.
+    /// * The client has left `session`. If that is *local* (known to one server only) or on
+    ///   ClickHouse Keeper, it may still be alive, so its lost delete can still land.
     ///
     /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
     /// the verdict is `Unknown`, because any client may have deleted it. It is also `Unknown` if
@@ -95,11 +95,11 @@ impl LateWriteTracker {
                 Err(Error::Server(ErrorCode::NoNode)) => return Ok(Verdict::Unknown),
                 // The node has changed, so the lost delete would fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
-                // The server has refused the resend, but the lost delete may land late.
-                Err(error) if error.code().is_some() && self.may_be_late(client) => return Ok(Verdict::Unknown),
-                Err(error) if error.code().is_some() => return Err(error),
                 // The resend got no reply either.
-                Err(_) => {}
+                Err(error) if error.code().is_none() => {}
+                // The server has refused the resend, but the lost delete may land late.
+                Err(_) if self.may_be_late(client) => return Ok(Verdict::Unknown),
+                Err(refusal) => return Err(refusal),
             }
         }
         Ok(Verdict::Unknown)
