@@ -7,7 +7,8 @@
 //! A batch can have two more effects:
 //!
 //! * **Retries.** If a read fails with `NoAuth`, the cache retries it after a back-off. A program
-//!   that adds credentials or calls the cache's `synced` meanwhile triggers an *early retry*.
+//!   that adds credentials or calls the cache's `synced` meanwhile triggers an *early retry*. Reads
+//!   that an overloaded server has *throttled* are retried after a pause.
 //! * **Another kind of watch.** The cache uses either one recursive watch, or one-shot watches on
 //!   each node. If it was not allowed to watch the root, it has *fallen back* to one-shot watches.
 //!   Once a reply shows that the root is readable, it tries the recursive watch again.
@@ -55,6 +56,7 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
+            // Reads that set a watch are resent only while the cache recovers from a lost read.
             self.stop_resending_watched_reads();
         }
         self.schedule_retries(&summary);
@@ -77,7 +79,7 @@ impl Engine {
             // Wakes any `synced` call that waits for this retry, so that it returns the error.
             self.retry_trigger.report_failed_read();
         }
-        // Wait for the next request for an early retry.
+        // Store a future that completes when an early retry is due.
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
             let retry_trigger = self.retry_trigger.clone();

@@ -3,9 +3,9 @@
 //!
 //! | how dials fail | usual cause |
 //! |---|---|
-//! | with an error, such as from TLS or DNS | that error |
-//! | servers close the handshake | they have no leader |
-//! | servers refuse the connection | they are down |
+//! | `Error`, such as from TLS or DNS | that error |
+//! | the handshake is `Closed` silently, or with the answer `NoLeader` | there is no leader |
+//! | the connection is `Refused` | the servers are down |
 
 use super::{Outage, count_distinct};
 use crate::session::loss::{
@@ -13,7 +13,7 @@ use crate::session::loss::{
 };
 
 impl Outage<'_> {
-    /// Applies if an explicit error, such as from TLS or DNS, is the most frequent failure.
+    /// Applies if an explicit error is the most frequent failure.
     pub(super) fn blame_explicit_error(&self) -> Option<Verdict> {
         let errors = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Error(_)));
         let commonest = errors.max_by_key(|failure| self.count(failure.obstacle))?;
@@ -38,12 +38,7 @@ impl Outage<'_> {
     }
 
     pub(super) fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
-        // A server without a leader closes a handshake in every round through the server list,
-        // whereas one that shuts down does so only once. So require a close per round, and estimate
-        // the number of rounds as `refusals / server_count`.
-        let closed = self.closed_or_leaderless_count();
-        let closes_each_round = closed > 0 && closed * self.lost_link.server_count >= self.count(Obstacle::Refused);
-        if !closes_each_round {
+        if !self.has_close_in_each_round() {
             return None;
         }
         if !self.is_missing_leader_likely(facts) {
@@ -57,6 +52,14 @@ impl Outage<'_> {
             return Some(Verdict::likely(LossCause::ElectionTooLong { lasted: self.lasted }));
         }
         Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
+    }
+
+    /// A server without a leader closes a handshake in every round through the server list. One
+    /// that shuts down closes only one, and then refuses.
+    fn has_close_in_each_round(&self) -> bool {
+        let closed = self.closed_or_leaderless_count();
+        let max_refusals_per_round = self.lost_link.server_count;
+        closed > 0 && self.count(Obstacle::Refused) <= closed * max_refusals_per_round
     }
 
     /// Returns whether a missing leader explains the closed handshakes. Other possible causes are a
