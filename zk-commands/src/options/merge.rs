@@ -9,11 +9,12 @@
 //! For example, in a shell started with `-s a:2181`, the line `ls -s b:2181 /` connects to `b`.
 //!
 //! Sources 1 to 3 are merged into `option_settings` right after parsing. `merge_all_sources` adds
-//! the other two. Throughout this file, `x.or(y)` prefers the settings of `x`.
+//! the other two. If a Java file is used, the result is kept in `cached_settings`, because the file
+//! may be a pipe, which can be read only once. Throughout, `x.or(y)` prefers the settings of `x`.
 //!
-//! Invalid server lists are ignored here: a command gets the list from [`Options::servers`], and
-//! reports the error itself. Valid lists are merged, so that `Settings` can detect a conflict: one
-//! source enables TLS, but a lower one marks all servers as plain `tcp://`.
+//! The server list is kept twice. The field `servers` has the text from sources 1 to 3, which a
+//! command parses itself, reporting any error. `Settings` gets only valid lists, so that it can
+//! detect a conflict: one source enables TLS, but a lower one marks all servers as plain `tcp://`.
 
 use zk_settings::Settings;
 
@@ -30,30 +31,32 @@ impl Options {
 
     /// Completes the options of a shell line, `self`, with those that `zk shell` was started with.
     pub(crate) fn inherit_from(self, shell: &Self) -> Result<Self, Failure> {
-        let has_credentials =
-            !self.auth.is_empty() || self.auth_file.is_some() || self.sasl.is_some() || self.jaas.is_some();
+        let mut options = self.with_defaults_from(shell);
+        let mut from_line = options.command_line_settings()?;
+        if options.has_line_client_config {
+            // Read the file now, so that it takes priority over the shell's options.
+            from_line = fill_from_client_config(from_line)?;
+            options.servers = options.servers.or_else(|| from_line.servers.as_ref().map(ToString::to_string));
+        }
+        options = options.load_with(from_line)?;
+        // The shell's servers apply only if neither the line nor its file names any.
+        options.servers = options.servers.or_else(|| shell.servers.clone());
+        Ok(options)
+    }
+
+    /// Fills in a line's options from the shell's, except for `servers`. Reads no file.
+    fn with_defaults_from(self, shell: &Self) -> Self {
         let overrides_shell_settings =
-            has_credentials || self.client_config.is_some() || self.tls_options.settings().is_enabled();
-        let mut inherited_settings = shell.option_settings.clone();
-        if has_credentials {
-            // The line's credentials replace all of the shell's, even those of another kind.
-            inherited_settings.auth.clear();
-            inherited_settings.sasl = None;
-            inherited_settings.jaas = None;
-        }
-        if self.client_config.is_some() {
-            // The line's file replaces the shell's.
-            inherited_settings.client_config = None;
-        }
+            self.specifies_credentials() || self.client_config.is_some() || self.tls_options.settings().is_enabled();
 
         // Credentials, TLS, servers and `--container-ancestors` are fixed when a client is built.
         // A line that changes any of them cannot use the shell's session.
         let turns_on_containers = self.container_ancestors && !shell.container_ancestors;
-        let mut options = Self {
+        Self {
             has_line_client_config: self.client_config.is_some(),
             needs_own_session: overrides_shell_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
-            option_settings: inherited_settings,
+            option_settings: self.settings_inherited_from(shell),
             cached_settings: if overrides_shell_settings { None } else { shell.cached_settings.clone() },
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
@@ -64,24 +67,31 @@ impl Options {
             yes: self.yes || shell.yes,
             read_only: self.read_only || shell.read_only,
             ..self
-        };
-
-        let mut from_line = options.command_line_settings()?;
-        if options.has_line_client_config {
-            // Read the file now, so that it takes priority over the shell's options.
-            from_line = fill_from_client_config(from_line)?;
-            // Treat the file's servers like `--servers`, so that they override `ZK_SERVERS`.
-            options.servers = options.servers.or_else(|| from_line.servers.as_ref().map(ToString::to_string));
         }
-        options = options.load_with(from_line)?;
-        options.servers = options.servers.or_else(|| shell.servers.clone());
-        Ok(options)
+    }
+
+    /// Returns the shell's settings, without the credentials and the file that this line replaces.
+    fn settings_inherited_from(&self, shell: &Self) -> Settings {
+        let mut settings = shell.option_settings.clone();
+        if self.specifies_credentials() {
+            // The line's credentials replace all of the shell's, even those of another kind.
+            settings.auth.clear();
+            settings.sasl = None;
+            settings.jaas = None;
+        }
+        if self.client_config.is_some() {
+            settings.client_config = None;
+        }
+        settings
+    }
+
+    fn specifies_credentials(&self) -> bool {
+        !self.auth.is_empty() || self.auth_file.is_some() || self.sasl.is_some() || self.jaas.is_some()
     }
 
     /// Applies `overrides` to the inherited `option_settings`, and reads the Java client's files.
     fn load_with(mut self, overrides: Settings) -> Result<Self, Failure> {
         self.option_settings = overrides.or(self.option_settings);
-        // Cache the result, because the files may be pipes, which can be read only once.
         if self.cached_settings.is_none() && self.has_java_files() {
             self.cached_settings = Some(self.merge_all_sources()?);
         }

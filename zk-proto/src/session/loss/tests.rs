@@ -2,8 +2,10 @@
 //!
 //! A cause is *certain* if the recorded facts allow no other, and otherwise only *likely*.
 //!
-//! A server without a leader closes handshakes. If that explanation fits, the cause is "no-quorum".
-//! Otherwise the client reports only the symptom, "handshakes-closed".
+//! A server without a leader closes handshakes, but so may a load balancer. In these tests, only a
+//! *probe*, which asks a server for its status, can point to a missing leader ("no-quorum").
+//! Without one, the client reports the symptom ("handshakes-closed"). If the failed dials explain
+//! nothing, it reports how the connection itself ended, such as "server-closed".
 //!
 //! The servers are "a", "b" and "c". All times are in seconds. The client last heard from its
 //! server (by default "a") at 10 s, with a session timeout of 6 s, and has then lost the
@@ -170,8 +172,8 @@ fn a_server_that_closes_connections_proves_nothing_about_the_others() {
         diagnose_until(&facts, &lost, at(12)).cause.name()
     };
 
-    // Only "b" has failed. With three servers, the client blames just "b". With one, "b" is the
-    // whole ensemble.
+    // Here the lost connection was to "b" too, so no other server has failed. With three servers,
+    // the client blames just that connection. With one, the whole ensemble has closed handshakes.
     assert_eq!([3, 1].map(cause_with_servers), ["server-closed", "handshakes-closed"]);
 }
 
@@ -238,6 +240,7 @@ fn lost_packets_prove_that_the_network_is_lost_unless_servers_were_slow_too() {
 fn lost_packets_do_not_prove_that_the_network_is_lost_if_a_server_was_not_tried() {
     let servers = 3;
 
+    // The client has not dialled "c", which may be reachable.
     assert_eq!(diagnose_lost_packets(servers, SECOND * 2), Verdict::likely(LossCause::NetworkLost));
 }
 

@@ -5,8 +5,11 @@
 //! of the previous item claims at once. The others first back off for a random time.
 //!
 //! An idle worker has one-shot watches on two child lists, the items and the claims. When one
-//! fires, it lists both again. Each time that it finds nothing to claim, or loses a claim, its
-//! back-off grows. Getting an item resets the back-off to zero.
+//! fires, it lists both again. If it then finds nothing to claim, or loses the claim, its back-off
+//! grows. Getting an item resets the back-off, so a winner starts its next wait without one.
+//!
+//! A worker that has lost a claim sleeps for its back-off after each watch event. Until then, it
+//! sleeps before it waits for the event.
 //!
 //! Time is virtual, and a round trip takes 10 ms.
 
@@ -181,11 +184,8 @@ async fn a_batch_of_items_sends_each_idle_worker_one_event() {
     }
 }
 
-/// An ack deletes an item, which fires the worker's own watch. The worker lists the queue, finds
-/// nothing to claim, and increases its back-off.
-///
-/// That must not delay the next item. So a worker without competitors sleeps for its back-off right
-/// away, instead of after the next watch event. Here, that sleep is over when the item arrives.
+/// Each ack deletes an item, which wakes the waiting worker in vain and increases its back-off. But
+/// the worker has lost no claim, so it sleeps at once, and is awake when the next item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
@@ -330,10 +330,10 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     // This worker stays busy with the first item, which leaves the second for `unpolled_take`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
-    // A new session has to find out which operations the server supports, and holds back further
-    // requests until it knows. A worker normally finds out while it creates the queue's parent
-    // nodes. Here, `unpolled_take` has already created them, so the worker finds out from its first
-    // claim. That delays the delivery by one round trip.
+    // The extra round trip is not spent waiting for `unpolled_take`. A session's first create tests
+    // whether the server supports that operation, and holds back further requests until its reply.
+    // Other tests' workers do this early, for the queue's parent nodes. Here those already exist,
+    // so the first create is the claim.
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));

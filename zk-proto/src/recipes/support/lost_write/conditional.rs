@@ -4,6 +4,7 @@
 //! still reads version 3. Usually that proves that the write has failed. But it may yet arrive if:
 //!
 //! * The old server has stalled, and delivers the write when it recovers: it [lands late](super).
+//!   A `LateWriteTracker` tells whether that is possible, and until when: the *landing deadline*.
 //! * The client could not resume its session, but the server still has it. That happens with
 //!   ClickHouse Keeper, and with local sessions, which look like global ones to a client.
 //!
@@ -55,7 +56,7 @@ enum Undecided {
 ///   `NotApplied` after a temporary failure, such as throttling.
 /// * `check` reads the nodes after a `sync`. Its `NotApplied` means only "not so far".
 ///
-/// A [reversible](ResendEffect::Reversible) write is not resent while it can land late, because a
+/// A [reversible](ResendEffect::Reversible) write is not resent before the landing deadline, as a
 /// resend would not stop the late copy. Its result is then `Unknown`.
 ///
 /// # Errors
@@ -102,17 +103,15 @@ where
             // The lost copy has the same conditions as the resend, so it fails too.
             return Ok(WriteAttempt::NotApplied);
         }
-        let is_same_session = session.is_some() && client.session() == session;
-        // A stall counts here even after its deadline: the copy may have landed since the check.
-        let is_check_final = is_same_session && !tracker.may_be_late(client);
-        if is_check_final {
+        let has_resumed_session = session.is_some() && client.session() == session;
+        // `may_be_late` stays true after the deadline: the copy may have landed since the check.
+        if has_resumed_session && !tracker.may_be_late(client) {
             return Ok(WriteAttempt::NotApplied);
         }
         transmission = Transmission::Resend;
     }
 }
 
-/// Returns whether a server may have stalled, and the longest expected stall is not over yet.
 fn is_before_landing_deadline(client: &Client, tracker: LateWriteTracker) -> bool {
     tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }
