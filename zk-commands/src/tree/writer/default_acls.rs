@@ -7,15 +7,13 @@
 //! every client could read it, however well `/secrets` is protected. To prevent that, such a node
 //! gets the first of these that applies:
 //!
-//! 1. A creator-only ACL, if the node is *private* and the default ACL is Kafka's, which lets all
-//!    clients read (`zookeeper.set.acl`).
+//! 1. A creator-only ACL, if Kafka's world-readable default (`zookeeper.set.acl`) would expose it.
 //! 2. The default ACL in the client settings.
-//! 3. Its parent's ACL, if the parent exists in the target tree and gets no ACL from the source, or
-//!    has itself inherited by this rule. `--no-acl` disables this rule.
+//! 3. The ACL of its nearest existing ancestor in the target tree. `--no-acl` disables this rule.
 //! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
 //!
-//! A node is [private](PrivateNodes) if Kafka stores secrets at its path, or if the nearest
-//! ancestor that exists, or gets an ACL from the source, is not world-readable.
+//! ACLs from the source are not inherited. So rule 3 does not apply if the source has an ACL for
+//! that ancestor, or for a node in between.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -61,17 +59,21 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Rule 1: restricts private new nodes to their creator.
+    /// Rule 1: restricts *private* new nodes to their creator. A node is private in two cases:
+    ///
+    /// * Kafka stores secrets at its path.
+    /// * Its nearest ancestor with an ACL, on the server or in the source, is not world-readable.
     fn protect_private_nodes(&mut self, parents: &ChangesByParent) -> Result<(), Failure> {
         let new_paths = self.writes.iter().filter(|write| write.is_create()).map(|write| &*write.path);
         // The topmost new nodes: those whose parents exist already.
         let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
         let mut private = PrivateNodes::read_ancestors(self.session, new_subtrees)?;
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
+        let may_get_children = |path: &str| parents.contains_key(path);
         for write in &mut self.writes {
             match &write.acl {
                 // This ACL from the source decides whether the nodes below it are private.
-                Some(acl) if parents.contains_key(&*write.path) => private.record_acl(&write.path, acl),
+                Some(acl) if may_get_children(&write.path) => private.record_acl(&write.path, acl),
                 None if write.is_create() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
                 Some(_) | None => {}
             }
@@ -94,7 +96,8 @@ impl WritePlan<'_> {
             let Some(acl) = path::parent(&write.path).and_then(|parent| inheritable.get(parent)).cloned() else {
                 continue;
             };
-            if parents.contains_key(&*write.path) {
+            let may_get_children = parents.contains_key(&*write.path);
+            if may_get_children {
                 inheritable.insert(write.path.clone(), acl.clone());
             }
             write.acl = Some(acl);
@@ -110,6 +113,7 @@ impl WritePlan<'_> {
         let mut existing_parents: BTreeSet<_> = children.filter_map(|write| path::parent(&write.path)).collect();
         existing_parents.retain(|path| self.keeps_existing_acl(path));
 
+        // The plan's paths already include the chroot.
         let Session { without_chroot: client, request_timeout, .. } = self.session;
         let mut inheritable = InheritableAcls::new();
         let get_acl = |path: &&str| client.get_acl(path).resend().timeout(*request_timeout).send();

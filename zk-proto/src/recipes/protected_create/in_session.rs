@@ -1,7 +1,7 @@
 //! Creates an ephemeral node under a unique name, by which the client can find it if the reply is
 //! lost. All steps run in one session. If the program asks for `/jobs/a`, they are:
 //!
-//! 1. Create `/jobs/_c_<guid>-a`.
+//! 1. Create `/jobs/_c_<guid>-a`. If the node is sequential, the server appends a number.
 //! 2. If the reply is lost, search for that name, and resend the create if the node is missing.
 //! 3. Handle a *late create*: a stalled server may still deliver the first request afterwards.
 //!
@@ -30,10 +30,11 @@ use crate::{
 impl ProtectedCreate<'_> {
     pub(super) async fn create_in_session(&self, session: SessionId) -> Result<Created, Error> {
         let (client, request, _) = self.call.parts();
+        // Exempts the search and the cleanup from the client's request timeout.
         let client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
-        // The node outlives its guard, so it must not be named by `new_node_guid`: the client
-        // recognizes those names, and deletes such a node if no guard owns it.
+        // The node outlives its guard, so its GUID must lack the tag by which the client finds and
+        // deletes unguarded recipe nodes.
         let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
 
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
@@ -41,8 +42,7 @@ impl ProtectedCreate<'_> {
         let unknown_path = String::new();
         let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
 
-        // `create` runs first. `finish` then gets its result, even an error, and a `tracker` that
-        // knows whether a late create is possible.
+        // `finish` gets the result of `create`, and a `tracker` of server stalls since it began.
         let create = || self.create_or_find(guard, parent, unique_name);
         let finish = |tracker, result| self.finish(tracker, result, unique_name);
         with_late_write_tracker(client, create, finish).await
@@ -79,7 +79,7 @@ impl ProtectedCreate<'_> {
         Ok((path, stat))
     }
 
-    /// Handles a create that may still arrive, although the node at `path` already exists.
+    /// Step 3, once the node exists at `path`.
     async fn handle_late_create(&self, tracker: LateWriteTracker, guard: &OwnNode, unique_name: &str, path: &str) {
         let (_, request, _) = self.call.parts();
         if request.mode.is_sequential() {
@@ -96,18 +96,18 @@ impl ProtectedCreate<'_> {
     }
 
     /// Sends the create once, and creates missing ancestors if the call asks for that.
-    /// `disconnects` is the number of connections that earlier attempts may have broken.
     ///
-    /// The create counts as the program's own write, so this does not use `for_recipe`, which marks
-    /// requests as internal.
+    /// `disconnects` counts the connections that earlier attempts may have broken. After several,
+    /// the session sends the create alone.
     async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
+        // No `for_recipe` here: the create is the program's own write.
         let (client, request, timeout) = self.call.parts();
         let default_acl = self.default_acl_by_path();
         // The request gets a timeout of its own, besides that of the whole call. If it times
         // out before it is sent, its error says so, and no search for the node is needed.
         let create = || {
-            let call = client.create(path, request.data.clone()).mode(request.mode);
-            let call = call.optional_acl(request.acl.or(default_acl.as_deref()));
+            let acl = request.acl.or(default_acl.as_deref());
+            let call = client.create(path, request.data.clone()).mode(request.mode).optional_acl(acl);
             call.timeout(timeout.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
         };
         if !self.creates_parents {

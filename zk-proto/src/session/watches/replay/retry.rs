@@ -1,10 +1,13 @@
 //! Handles a `setWatches` that the server has throttled, or not answered before a disconnect.
 //!
-//! After a reconnect, the session *replays* its watches in `setWatches` frames. At other times, it
-//! uses such a frame to add a single one-shot watch that the server lacks.
+//! A `setWatches` frame sets watches, and asks for their events since a zxid. It has two uses:
+//!
+//! * `Internal::SetWatches` *replays* the session's watches after a reconnect.
+//! * `Internal::SetMissingWatch` adds a single one-shot watch that the server lacks.
 //!
 //! The session resends a throttled frame unchanged, and pauses all other requests until then. But
-//! requests already in flight are answered while the frame's watches are not set. So:
+//! requests already in flight are answered while the frame's watches are not set. This has two
+//! effects that callers can see:
 //!
 //! * A reply can show a change before the event for that change arrives.
 //! * Suppose such a request reads and watches `/a`, and the frame also names `/a`. The frame asks
@@ -39,15 +42,15 @@ impl<T, W: Clone> Session<T, W> {
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        let is_first_replay_frame = matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame();
+        // Once per back-off. Only a replay can contain persistent watches.
+        let needs_resync = matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame();
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, purpose: internal, frame: entry.owned_chunks().into() });
         // Send only pings until the back-off is over and all requests in flight are answered. Those
         // may include more frames that the server throttles.
         ready.send_state = SendState::PausedForBackoff;
         ready.pause_until_drained = true;
-        // Emit `Resync` once per back-off. A request for a single one-shot watch needs none.
-        if is_first_replay_frame {
+        if needs_resync {
             self.start_resync_events();
         }
     }
@@ -61,7 +64,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns the oldest `relativeZxid` of the `setWatches` requests that have yet to succeed on
+    /// Returns the oldest starting zxid of the `setWatches` requests that have yet to succeed on
     /// this connection, if there are any.
     ///
     /// The next replay must start there. Suppose that a throttled frame asks for the changes since
