@@ -15,16 +15,17 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn end(&mut self, end: End) {
         // If the reply to `closeSession` is lost, the next server reports the session as expired.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
-        // `Session::last_loss` explains a lost session from the record of its last disconnect. If
-        // the connection is still open, there is no such record yet, so add one.
-        if matches!((&self.phase, end), (Phase::Ready(_), End::Expired | End::Rejected)) {
+        let is_lost = matches!(end, End::Expired | End::Rejected);
+        // `history` explains a lost session by its last *outage*, a time without a connection. If
+        // the connection is still open, begin one now.
+        if is_lost && matches!(self.phase, Phase::Ready(_)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
         self.history.end_outage(Some(end), self.now);
         let old_phase = self.enter(Phase::Ended(end));
         self.fail_pending_requests(old_phase, end);
         self.stats.note_outage_end(self.now);
-        if matches!(end, End::Expired | End::Rejected) {
+        if is_lost {
             self.stats.expired += 1;
         }
         self.clear_session_state();
@@ -59,10 +60,9 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // The metric `abandoned_writes` counts writes that fail for good after a call of `close`.
+        // A caller's write that fails after `close` is *abandoned*, unless a recipe can retry it.
         let is_internal = matches!(entry.owner, Owner::Session(_));
-        let fails_for_good = !self.may_be_retried(&entry, error);
-        if fails_for_good && !is_internal {
+        if !self.may_be_retried(&entry, error) && !is_internal {
             self.count_if_abandoned(entry.op);
         }
         if let Some(watch) = entry.watch() {
@@ -71,6 +71,7 @@ impl<T, W: Clone> Session<T, W> {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
+        // Lets `deadlines` prune the entries of finished requests.
         self.release_deadline(entry.has_timeout);
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);

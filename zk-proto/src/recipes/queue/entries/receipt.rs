@@ -68,8 +68,8 @@ impl Receipt {
         &self.path
     }
 
-    /// Returns the operations that create the receipt. They may include a test that the ACL lets
-    /// this client delete it again.
+    /// Returns the operations that create the receipt. If undeletable receipts could pile up, they
+    /// also test that the ACL allows a delete.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
@@ -102,20 +102,18 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         let client = &self.client;
         let session = self.session;
-        // A late copy that arrives after the removal creates the receipt anew.
-        // `RemoveNowAndIfRecreated` then removes it again.
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
-                // If a server is known to have stalled, keep the receipt until the late copy can no
-                // longer arrive, so that the copy fails with `NodeExists`.
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
+                // A transaction that is still in flight may yet stall, and arrive after the delete.
                 let removal = RemoveNowAndIfRecreated::new(receipt, self.tracker);
+                // If a stall is already known, wait it out, so that the late copy fails.
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {
-                // `PutBack` is a removal of the receipt that also recreates the item. It starts at
-                // once, because no consumer can get the item until then.
+                // Do not wait, because no consumer can get the item until it is put back. If a late
+                // copy creates the receipt afterwards, `put_back` runs again.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 remove_in_background(client, session, RemoveNowAndIfRecreated::new(put_back, self.tracker));
             }

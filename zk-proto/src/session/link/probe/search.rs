@@ -87,13 +87,13 @@ impl<T, W: Clone> Session<T, W> {
         // If there was none, assume the earliest time.
         let last_confirmed = self.liveness.confirmed();
         let outage_start = last_confirmed.unwrap_or(Instant::ORIGIN);
-        let session_timeout = identity.timeout;
-        match TimeLeft::new(session_timeout, last_confirmed, outage_start, self.now) {
-            Some(time_to_expiry) => time_to_expiry.max_probe_pause(other_servers),
+        let Some(time_left) = TimeLeft::new(identity.timeout, last_confirmed, outage_start, self.now) else {
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
-            None => session_timeout / 2,
-        }
+            return identity.timeout / 2;
+        };
+        // Aims to probe all other servers within a fixed part of the timeout.
+        time_left.max_probe_pause(other_servers)
     }
 
     /// Moves to `server` as soon as no requests are in flight.

@@ -13,7 +13,7 @@
 //! follows, and handles all failures.
 //!
 //! The exception is `Queue::take`, which needs its receipt until the caller has the item.
-//! The session deletes that receipt only when the recipe asks it to.
+//! It then calls `delete_receipt_early` itself.
 //!
 //! `docs/decisions/0020-the-session-deletes-receipts-early.md` describes the trade-offs.
 
@@ -38,8 +38,8 @@ const ANY_VERSION: i32 = -1;
 impl<T, W: Clone> Session<T, W> {
     /// Returns whether a burst of requests is queued.
     ///
-    /// During a burst, recipes make each transaction test the permission to delete its receipt.
-    /// Otherwise all receipts would be created before the first delete fails with `NoAuth`.
+    /// An ACL may allow creates but forbid deletes. A burst would create all its receipts before
+    /// the first delete fails, so recipes then make each transaction test the ACL.
     #[cfg(feature = "recipes")]
     pub(crate) fn has_long_send_queue(&self) -> bool {
         self.send_queue.len() > MAX_RECEIPTS_IN_FLIGHT
@@ -53,9 +53,9 @@ impl<T, W: Clone> Session<T, W> {
         if !self.wants_early_deletes() {
             return;
         }
-        let Some(mut paths) = created_paths(OpCode::Multi, error, body) else { return };
-        // `paths` has an `Option` for each operation. The last operation has created the receipt.
-        if let Some(Some(path)) = paths.pop() {
+        let Some(mut path_per_op) = created_paths(OpCode::Multi, error, body) else { return };
+        // The last operation has created the receipt.
+        if let Some(path) = path_per_op.pop().flatten() {
             self.delete_receipt_early(&path);
         }
     }
@@ -69,7 +69,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Queues the delete of a receipt ahead of the callers' requests. `path` includes the chroot.
     pub(crate) fn delete_receipt_early(&mut self, path: &str) {
-        // `ephemerals` identifies nodes by this hash, and forgets the node once it is deleted.
+        // `ephemerals` needs this hash to forget the node. It shares its hash key with `watches`.
         let path_hash = self.watches.hash_key.hash(path.as_bytes());
         self.submit_internal(OpCode::Delete, Internal::DeleteReceipt { path_hash }, |out| {
             out.text(path);
