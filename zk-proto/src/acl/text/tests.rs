@@ -11,7 +11,7 @@ use super::*;
 
 #[test]
 fn entries_survive_a_round_trip() {
-    // The id of `auth` is empty, and that of `ip` is the IPv6 address `::1`.
+    // `auth::cdrwa` has an empty id, and `ip:::1:r` has the IPv6 address `::1`.
     for entry in ["world:anyone:cdrwa", "auth::cdrwa", "digest:bob:aGFzaA==:rw", "ip:::1:r", "world:anyone:"] {
         assert_eq!(entry.parse::<Acl>().unwrap().to_string(), entry);
     }
@@ -27,14 +27,12 @@ fn invalid_entries_are_refused() {
 
 #[test]
 fn a_list_is_split_between_entries_but_not_at_commas_in_ids() {
-    // In an `auth` entry, a comma belongs to the password only if permissions follow the next
-    // colon.
     let entries = [
         "x509:CN=a,O=Lab\\, Inc.,C=US:r",
-        // The password is `p,w`.
+        // `auth` may have the form `auth:user:password:permissions`. The password here is `p,w`.
         "auth:bob:p,w:cdrwa",
-        // With the next entry, this reads `auth:bob:rw,digest:Doe`. `rw,digest` is not taken for a
-        // password, because `Doe` is not a set of permissions.
+        // Joined, the next two begin `auth:bob:rw,digest:Doe`, which resembles that form. They must
+        // still be split, because `Doe` is not a set of permissions.
         "auth:bob:rw",
         "digest:Doe, Jo:AA==:w",
         "x509:CN=system:node:b,O=system:nodes:a",
@@ -78,12 +76,12 @@ fn a_subject_gets_the_spelling_of_java() {
     }
 }
 
-/// An entry that was read from a server must parse back exactly, here with the space before `O`. So
-/// neither `str::parse` nor zkCli's output format (see the next test) converts a subject.
+/// An entry that was read from a server must parse back exactly, here with the space before `O`.
 #[test]
 fn a_stored_subject_keeps_its_spelling() {
     let entry = Acl::x509(Perms::READ, "CN=a, O=b");
     assert_eq!("x509:CN=a, O=b:r".parse().as_ref(), Ok(&entry));
+    // The same entry as zkCli's `getAcl` prints it.
     assert_eq!(Acl::parse_list("'x509,'CN=a%2C O=b\n: r").unwrap(), [entry]);
 }
 

@@ -155,6 +155,9 @@ fn check_watching(recipe: &Watching) {
     with_each_restore("emptied and refilled", async |env, restore| {
         let backup = env.backup();
         let view = (recipe.follow)(&env.client);
+        // "old" and "new" are each written by a new client, starting from the same state. A
+        // restored single server reuses zxids, so both can get the same `mzxid`. That is the
+        // hardest change to detect.
         write_as_new_client(env, recipe, "old").await;
         assert_eq!((view.state)(), ViewState::text("old"));
         restore.apply_and_refill(env, backup, async |operator| (recipe.write)(operator, "new").await).await;
@@ -183,9 +186,6 @@ async fn check_change_is_undone(env: &TestEnv, recipe: &Watching, restore: Resto
     assert_eq!((view.state)(), ViewState::text("next"));
 }
 
-/// Writes `text` from a new client, so that it takes the same transactions as a refill in
-/// `apply_and_refill`. A restored single server reuses zxids, so the refill can then store
-/// different data with the same `mzxid`. That is the hardest change to detect.
 async fn write_as_new_client(env: &TestEnv, recipe: &Watching, text: &'static str) {
     (recipe.write)(&env.new_client(), text).await;
     env.wait_for_retries().await;
@@ -228,16 +228,14 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         drop(first);
         env.wait_for_retries().await;
         let second = keep(&env.client);
-        let has_same_path = env.expect_kept_node(&*second).await == path;
-        // Sequential nodes can have the same path by coincidence: if the server deletes the empty
-        // parent in between, both get number 0.
-        let is_sequential = path.ends_with("0000000000");
-        // The restore brings back the node of `first`. If its session survives, and both keepers
-        // use the same fixed path, `second` must adopt that node rather than recreate it.
-        let must_adopt_restored_node = has_same_path && !is_sequential && restore.keeps_sessions;
+        let second_path = env.expect_kept_node(&*second).await;
+
         restore.apply(env, backup).await;
+
         env.expect_kept_node(&*second).await;
-        if must_adopt_restored_node {
+        // The restore has brought back the node of `first`. If the recipe has a fixed path and the
+        // session has survived, `second` must adopt that node rather than recreate it.
+        if is_fixed_path(&path, &second_path) && restore.keeps_sessions {
             assert_eq!(env.czxid(&path), created, "the restored node was recreated, not adopted");
         }
     });
@@ -250,6 +248,13 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         restore.apply(env, backup).await;
         assert_eq!(env.ephemerals(), [""; 0]);
     });
+}
+
+/// Returns whether a recipe always uses the same path, given the paths of its first two nodes.
+fn is_fixed_path(first: &str, second: &str) -> bool {
+    // Two sequential nodes both get number 0 if the server deletes their empty parent in between.
+    let is_sequential = first.ends_with("0000000000");
+    first == second && !is_sequential
 }
 
 /// Checks a recipe such as a barrier.

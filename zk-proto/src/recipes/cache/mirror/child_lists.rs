@@ -32,10 +32,16 @@ impl Mirror {
             // There is no way to tell, so wait for the next list.
             (Some(_), None) => return,
         };
-        if is_parent_new && !self.try_store_without_data(path, stat) {
-            // A parent must be stored before its children. Read it, which also lists them again.
-            self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
-            return;
+        // A parent must be stored before its children.
+        if is_parent_new {
+            match stat {
+                Some(stat) if self.scope.is_hidden_root(path) => self.store_hidden_root(stat),
+                _ => {
+                    // Read the parent first, which also lists its children again.
+                    self.pending_reads.queue_follow_up(path.clone(), ReadKind::Node, sent);
+                    return;
+                }
+            }
         }
         if is_list_current {
             self.mark_listed(path, stat);
@@ -43,19 +49,15 @@ impl Mirror {
         self.reconcile_children(path, names, is_parent_new, sent);
     }
 
-    /// Succeeds only for the root of a `ChildrenCache`, whose data callers never see. Keeps the
-    /// children of an earlier root, for `reconcile_children` to replace or remove.
-    fn try_store_without_data(&mut self, path: &str, stat: Option<&Stat>) -> bool {
-        let Some(stat) = stat else { return false };
-        if !self.scope.is_hidden_root(path) {
-            return false;
-        }
+    /// Stores a root that callers never see, as in a `ChildrenCache`, so it needs no data. Keeps
+    /// the children of an earlier root, for `reconcile_children` to replace or remove.
+    fn store_hidden_root(&mut self, stat: &Stat) {
         let node = Arc::new(CachedNode { data: Bytes::new(), stat: *stat });
         let is_visible = false;
         self.nodes.insert(self.scope.root.clone(), StoredNode::new(node, is_visible));
-        true
     }
 
+    /// Records that the children of `path` are known and watched.
     fn mark_listed(&mut self, path: &str, stat: Option<&Stat>) {
         let Some(stored) = self.nodes.get_mut(path) else { return };
         stored.list.mark_listed(stat, self.pending_reads.resync_id());

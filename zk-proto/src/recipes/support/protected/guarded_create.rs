@@ -20,8 +20,7 @@ use crate::{
 
 impl OwnNode {
     /// Creates the node with `write`. If the reply is lost, searches for the node with `find`, and
-    /// calls `write` again if it is missing. If a reply says too little about the node, `write`
-    /// returns `None`, which also starts a search.
+    /// calls `write` again if it is missing. `write` can also ask for a search by returning `None`.
     pub(crate) async fn create<T, W, F>(
         &mut self,
         mut write: impl FnMut() -> W,
@@ -55,7 +54,8 @@ impl OwnNode {
 
     /// Returns whether a single create was sent, and made this node. No copy can arrive late then.
     fn was_created_by_only_attempt(&self, attempts: usize) -> bool {
-        // With a common prefix such as `lock-`, `find` may have returned another caller's node.
+        // If callers share a name prefix such as `lock-`, `find` may have returned a node that
+        // another caller created. This caller's create may then still arrive.
         let has_common_prefix = matches!(self.to_delete, Some(NodeToDelete::ByCommonPrefix { .. }));
         attempts == 1 && !has_common_prefix
     }
@@ -70,13 +70,12 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far, and must mark its request with it.
-    /// Otherwise the session takes every resend for a first attempt, and never reports it as
-    /// [`Error::LostRepeatedly`], the error that counts toward the limit.
+    /// `send` gets the number of such disconnects so far. It must pass that to its request's
+    /// `with_lost_attempts`, or further disconnects are not counted.
     ///
     /// # Errors
     ///
-    /// As [`write_or_find`], and [`Error::LostRepeatedly`].
+    /// As [`write_or_find`], and [`Error::LostRepeatedly`] when it gives up.
     pub(crate) async fn create_with_loss_limit<T, S, F>(
         &mut self,
         send: impl Fn(u8) -> S,

@@ -4,8 +4,7 @@
 //! its size known, so the draft is either enqueued or discarded. The caller's *tag* comes back with
 //! the reply.
 //!
-//! These steps are inlined for speed: a function call would copy structs whose fields were just
-//! written, which stalls the processor.
+//! These steps are inlined, because copying just-written structs for a call stalls the processor.
 
 mod checks;
 #[cfg(feature = "client")]
@@ -133,9 +132,10 @@ impl<T, W: Clone> Session<T, W> {
         // The server must support this opcode: for a multi, the newest one that it uses.
         draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
-        // The session tracks its ephemeral nodes, by the hashes of their paths.
-        let next_id = RequestId(self.last_request_id + 1);
-        self.ephemerals.note_request(next_id, request, &root, self.watches.hash_key);
+        // Note any ephemeral creates and deletes, under the id that `enqueue_draft` will assign.
+        let id = RequestId(self.last_request_id + 1);
+        let path_hash_key = self.watches.hash_key;
+        self.ephemerals.note_request(id, request, &root, path_hash_key);
         let watch = None;
         Ok(self.enqueue_draft(draft, root, tag, watch, ops, &options))
     }
@@ -165,9 +165,9 @@ impl<T, W: Clone> Session<T, W> {
         let kind = request.kind();
         // Before 3.9, a new watch replaces a persistent one on the same path. To prevent that, the
         // request may have to go without its watch flag, or ask for a recursive watch.
-        let registry = self.watches.get_or_create();
-        let (wire_mode, path_lookup) = registry.wire_mode(kind, &path);
+        let (wire_mode, path_lookup) = self.watches.get_or_create().wire_mode(kind, &path);
         let encode = |out: &mut Encoder<'_>| match wire_mode {
+            // The request is an `addWatch`. Replace its mode.
             WireMode::Recursive => {
                 out.path(request.path());
                 out.put(&AddWatchMode::PersistentRecursive);
@@ -179,6 +179,7 @@ impl<T, W: Clone> Session<T, W> {
             Ok(draft) => draft,
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
+        // `path_lookup` saves a second search for the path.
         let watch_id = self.watches.get_or_create().add_pending(kind, wire_mode, &path, path_lookup, &root, watch);
         let ops = None;
         Ok((self.enqueue_draft(draft, root.clone(), tag, Some(watch_id), ops, &options), watch_id))
