@@ -2,6 +2,10 @@
 //!
 //! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
 //! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
+//!
+//! A node numbers its sequential children with a *counter* of all children that it has ever had. If
+//! some were deleted, the counter of a copy *lags*, and numbers would repeat. So the plan advances
+//! that counter in *steps*, each of which creates and deletes a child.
 
 use clap::Args;
 use serde_json::json;
@@ -116,7 +120,8 @@ impl Mv {
         );
         let totals = totals.clone();
         let created_nodes = move || totals.counts().created;
-        unfinished::report_on_early_end(created_nodes, move |_count| advice.clone(), work)
+        let message = move |_created: u64| advice.clone();
+        unfinished::report_on_early_end(created_nodes, message, work)
     }
 
     /// Reads the source tree, and plans the copy and the deletion of each node.
@@ -135,9 +140,7 @@ impl Mv {
         }
         let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
-        // Find the parents whose next sequence number would be lower in the copy than in the
-        // source. The plan must advance their counters, or numbers would repeat.
-        let mut counter_lags = LagFinder::new(source.session, target.session)?;
+        let mut lag_finder = LagFinder::new(source.session, target.session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
         for walked in read_contents(session, walk, from, with_acl) {
@@ -148,13 +151,14 @@ impl Mv {
                 return Err(Failure::new(Exit::Conflict, message).about(path));
             }
             progress.step();
-            let copy = rebase(&path, from, target.path);
-            counter_lags.visit_uncopied(&copy, &content.node.stat);
+            let copy_path = rebase(&path, from, target.path);
+            lag_finder.visit_uncopied(&copy_path, &content.node.stat);
             plan.delete(&path, content.node.stat);
-            plan.add(content.into_copy(session, copy))?;
+            plan.add(content.into_copy(session, copy_path))?;
         }
-        // `counter_lags` holds absolute paths, so their root is `/`.
-        for lag in self.counters.lags_to_advance(counter_lags, "/") {
+        // With `--no-counters`, this only warns. The paths in that warning are already absolute.
+        let path_prefix = "/";
+        for lag in self.counters.lags_to_advance(lag_finder, path_prefix) {
             plan.advance_counter(&lag.path, lag.in_source);
         }
         Ok(plan)

@@ -83,10 +83,11 @@ impl<W> Deref for Watches<W> {
 
 /// `W` is the caller's handle for a watch, which is returned with each event.
 pub(super) struct Registry<W> {
-    /// The callers' watches, by `WatchId`. Those of a path are linked in groups of the same kind
-    /// and state, so a change to a watch also needs its path.
+    /// The callers' watches, by `WatchId`. Those of one path form a linked list, grouped by kind
+    /// and *state*: their `stage`, and whether they are carried.
     slots: Slots<W>,
-    /// For each path, its watches and the server's lists that it is on.
+    /// For each path, the start of that linked list, and the server's lists that it is on. After a
+    /// throttled removal, it is only `maybe_on_server`.
     paths: Paths,
     recursive: RecursiveWatches,
     /// Whether the server is known to keep all kinds of watches on one path: ZooKeeper since 3.9,
@@ -206,20 +207,20 @@ impl<W: Clone> Registry<W> {
         self.events_have_zxid = false;
         self.oldest_unrestored_zxid = oldest_unrestored_zxid;
         self.clear_trackers();
-        let mut from = 0;
-        while let Some((path, next)) = self.paths.next(from) {
+        let mut cursor = 0;
+        while let Some((path, next)) = self.paths.next(cursor) {
             let record = self.paths.get_mut(path);
             record.on_server = ListSet::EMPTY;
             record.maybe_on_server = ListSet::EMPTY;
             self.forget_path_if_unused(path);
-            from = next;
+            cursor = next;
         }
     }
 
-    /// Iterates over the confirmed persistent watches. `from` is a cursor that starts at 0. Returns
+    /// Iterates over the confirmed persistent watches. `cursor` starts at 0. Returns
     /// a watch's handle and path, and the cursor for the next call.
-    pub(super) fn next_persistent(&self, from: usize) -> Option<(W, Text, usize)> {
-        let (id, next) = self.slots.next(from, Watch::is_confirmed_persistent)?;
+    pub(super) fn next_persistent(&self, cursor: usize) -> Option<(W, Text, usize)> {
+        let (id, next) = self.slots.next(cursor, Watch::is_confirmed_persistent)?;
         let watch = self.slots.get(id)?;
         Some((watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(watch.path))), next))
     }
@@ -229,8 +230,8 @@ impl<W: Clone> Registry<W> {
     pub(super) fn drop_persistent(&mut self) -> Vec<(W, Text)> {
         self.persistent_unsupported = true;
         let mut dropped = Vec::new();
-        let mut from = 0;
-        while let Some((id, next)) = self.slots.next(from, Watch::is_confirmed_persistent) {
+        let mut cursor = 0;
+        while let Some((id, next)) = self.slots.next(cursor, Watch::is_confirmed_persistent) {
             if let Some(watch) = self.slots.get(id) {
                 let path = watch.path;
                 dropped.push((watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(path)))));
@@ -238,7 +239,7 @@ impl<W: Clone> Registry<W> {
                 self.paths.get_mut(path).on_server.remove_all(PERSISTENT_LISTS);
                 self.forget_path_if_unused(path);
             }
-            from = next;
+            cursor = next;
         }
         dropped
     }
@@ -260,7 +261,6 @@ impl<W: Clone> Registry<W> {
         self.one_watch_per_kind_and_state(path).any(is_match)
     }
 
-    /// The state of a watch is its `stage` and its `carried` flag.
     fn one_watch_per_kind_and_state(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }
@@ -281,8 +281,7 @@ impl<W: Clone> Registry<W> {
         self.slots.remove(id, &mut self.paths.get_mut(path).watches);
     }
 
-    /// Forgets a path once neither a caller nor the server has a watch on it. `maybe_on_server` has
-    /// the watches whose removal the server has throttled.
+    /// Forgets a path once neither a caller nor the server has a watch on it.
     fn forget_path_if_unused(&mut self, path: PathKey) {
         let record = self.paths.get(path);
         if record.watches.is_empty() && record.on_server.is_empty() && record.maybe_on_server.is_empty() {

@@ -1,6 +1,7 @@
 //! Removes items by their id, for an [`IdQueue`](crate::recipes::IdQueue).
 //!
 //! To *claim* an item is to reserve it with an ephemeral node. An *ack* deletes item and claim.
+//! For a long queue, the client caches the child list, and updates it from watch events.
 
 use std::sync::Arc;
 
@@ -53,18 +54,19 @@ impl WorkQueue {
     /// Returns the names of the entries with this id, and the session in which they were listed.
     async fn names_with_id(&self, id: &str) -> Result<(SessionId, Vec<Arc<str>>), Error> {
         let store = &self.store;
-        let has_cached_list = store.prepare_cached_list().await?;
-        if has_cached_list {
-            // A round trip brings the cached list up to date: the server sends the events of all
-            // earlier changes before the reply.
+        let is_cached = store.prepare_cached_list().await?;
+        if is_cached {
+            // The events of all earlier changes arrive before this reply. They update the cached
+            // list, or invalidate it.
             store.stat().await?;
             if let Some(cached) = store.list_cache.names_with_id(id) {
                 return Ok(cached);
             }
         }
-        let (session, names) =
+        let (session, children) =
             in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
-        let entries = store.name_format.parse_sorted(names.iter().flat_map(Children::iter));
+        // `children` is `None` if the queue's node is missing.
+        let entries = store.name_format.parse_sorted(children.iter().flat_map(Children::iter));
         // The length decides whether the next call caches the list.
         store.list_cache.set_listed_length(entries.len(), store.cache_list_above);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));

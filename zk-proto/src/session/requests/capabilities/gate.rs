@@ -163,6 +163,7 @@ impl Gate {
     }
 
     /// As [`admit`](Self::admit), for the reads from `first` to `last` in one `multiRead`.
+    /// The entry of `first` stands for the whole frame.
     pub(in crate::session::requests) fn admit_bundle(&mut self, first: RequestId, last: RequestId) -> bool {
         if self.closed_until.is_some() {
             return false;
@@ -215,7 +216,6 @@ fn has_unanswered_up_to(sent: Option<RequestId>, oldest_in_flight: Option<Reques
 fn is_fragile<T>(entry: &Entry<T>) -> bool {
     match &entry.owner {
         Owner::Caller { watch, .. } | Owner::Detached { watch } => watch.is_none() && !entry.resend,
-        Owner::Session(Internal::Close) => !entry.resend,
-        Owner::Session(_) => false,
+        Owner::Session(internal) => matches!(internal, Internal::Close),
     }
 }

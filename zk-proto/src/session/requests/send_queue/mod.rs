@@ -4,8 +4,8 @@
 //! frame out of the buffer would move the third. So its entry stays as a *hole*, which is skipped
 //! when sending. The queue is compacted once it consists mostly of holes.
 //!
-//! If a request may have to be resent, its entry *keeps* the frame after it has left the queue. The
-//! frame counts towards `retained_bytes` until the reply arrives.
+//! A sent request that may have to be resent *keeps* its frame in its entry until the reply. If it
+//! is queued again, that frame stays outside the buffer.
 //!
 //! Requests leave in order, except for urgent ones: see [`priority`] and [`receipts`].
 
@@ -102,6 +102,7 @@ impl<T> SendQueue<T> {
                 let place = self.entries.partition_point(|other| other.id < entry.id);
                 self.entries.insert(place, entry);
             }
+            // The oldest request needs no search.
             _ => self.entries.push_front(entry),
         }
     }
@@ -117,8 +118,7 @@ impl<T> SendQueue<T> {
         for entry in &mut self.entries {
             frame_end += entry.frame.buffered_len();
             let Some(byte) = new_byte(entry) else { continue };
-            let ends_in_buffer = matches!(entry.frame, Frame::Buffered { .. } | Frame::Spliced(_));
-            if ends_in_buffer {
+            if let Frame::Buffered { .. } | Frame::Spliced(_) = entry.frame {
                 self.buffer[frame_end - 1] = byte;
             } else if let Some(chunk) = entry.frame.last_owned_chunk_mut() {
                 // A kept frame is immutable, so change a copy.
