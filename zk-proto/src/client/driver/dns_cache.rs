@@ -28,7 +28,8 @@ const ANSWER_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a dial waits for a lookup before it uses the addresses found earlier.
 const LOOKUP_HEAD_START: Duration = Duration::from_millis(100);
 
-/// The addresses of host names, as last looked up. `F` is the future of a lookup.
+/// The driver begins each dial with `look_up`. While `is_busy`, it calls `poll` to collect answers,
+/// and then `take` for each waiting dial. `F` is the future of a lookup.
 pub(crate) struct DnsCache<F> {
     entries: Vec<Entry<F>>,
     /// Whether a dial waits for an address, or a lookup is in progress.
@@ -39,8 +40,8 @@ struct Entry<F> {
     host: Arc<str>,
     port: u16,
     lookup: Option<F>,
-    /// An answer that no dial has used yet, and when it arrived.
-    answer: Option<(io::Result<Vec<SocketAddr>>, Instant)>,
+    /// The answer, and when it arrived.
+    unused_answer: Option<(io::Result<Vec<SocketAddr>>, Instant)>,
     /// The addresses that the last successful lookup found.
     last_addresses: Vec<SocketAddr>,
     /// When a dial stops waiting for the lookup and uses the known addresses.
@@ -74,13 +75,11 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
         Self { entries: Vec::new(), is_busy: false }
     }
 
-    /// Returns whether [`poll`](Self::poll) may have something to do. Cheap.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy
     }
 
-    /// Looks up the name of a server that is about to be dialled, unless a lookup is in progress or
-    /// was answered since the last dial.
+    /// Starts a lookup, unless one is running or has left a recent, successful answer.
     pub(crate) fn look_up(&mut self, server: &Server, now: Instant, start_lookup: impl FnOnce() -> F) {
         self.is_busy = true;
         let index =
@@ -90,13 +89,13 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
             entry.last_addresses.clear();
         }
         entry.fallback_at = now + LOOKUP_HEAD_START;
-        if let Some((unused_answer, arrived_at)) = &entry.answer {
+        if let Some((answer, arrived_at)) = &entry.unused_answer {
             let has_expired = now.saturating_since(*arrived_at) >= ANSWER_LIFETIME;
-            if unused_answer.is_err() || has_expired {
-                entry.answer = None;
+            if answer.is_err() || has_expired {
+                entry.unused_answer = None;
             }
         }
-        if entry.answer.is_none() && entry.lookup.is_none() {
+        if entry.unused_answer.is_none() && entry.lookup.is_none() {
             entry.lookup = Some(start_lookup());
         }
     }
@@ -109,7 +108,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
             host: server.host.clone(),
             port: server.port,
             lookup: None,
-            answer: None,
+            unused_answer: None,
             last_addresses: Vec::new(),
             fallback_at: Instant::ORIGIN,
         });
@@ -131,7 +130,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
                     if has_no_address {
                         entry.last_addresses.clear();
                     }
-                    entry.answer = Some((answer, now));
+                    entry.unused_answer = Some((answer, now));
                 }
             }
         }
@@ -143,7 +142,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
             return LookupStatus::Pending { fallback_at: None };
         };
         let has_fallback = !entry.last_addresses.is_empty();
-        let result = match entry.answer.take() {
+        let result = match entry.unused_answer.take() {
             Some((Ok(addresses), _)) => {
                 entry.last_addresses.clone_from(&addresses);
                 Ok(Resolved { addresses, error: None })
@@ -156,8 +155,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
                 Ok(Resolved { addresses: entry.last_addresses.clone(), error: None })
             }
             None => {
-                // Stay busy, so that the driver calls `take` again. This matters if another dial
-                // has consumed the answer, because no lookup is running then.
+                // This dial still waits, even if another dial has taken the answer.
                 self.is_busy = true;
                 return LookupStatus::Pending { fallback_at: has_fallback.then_some(entry.fallback_at) };
             }

@@ -49,41 +49,41 @@ pub(crate) struct Expired {
     pub(crate) is_taken_over: bool,
 }
 
-/// The client's reconnect schedule, in terms of the session timeout. The bounds follow from
-/// `timeout_fractions.rs` of `zk-proto`. A *round* is one dial to each server. The times in the
-/// comments are for a 10 s timeout.
+/// A disconnected client dials in *rounds*, of one dial to each server. Its pace scales with the
+/// session timeout. With a timeout of 10 s:
+///
+/// * Shortly before the session expires, it starts a round every 0.5 s.
+/// * After a takeover, it does not know when the session expires. It starts a round every 2.5 s.
+/// * After 15 s of silence (the timeout, plus up to 5 s for a server tick), it assumes expiry. But
+///   a restarted ensemble keeps old sessions for another 10 s, so the client continues with *slow
+///   rounds* that usually fit into that time.
+///
+/// Keep these times in step with `timeout_fractions.rs` of `zk-proto`.
 impl Expired {
-    /// Returns how long the client may take to dial a server that has become reachable.
+    /// Returns how long the client may take to dial a server that has become reachable: one slow
+    /// round, or two of the others.
     fn allowed_dial_delay(&self) -> Duration {
-        if self.may_assume_expiry() {
-            // The session can still exist, because a restarted ensemble keeps it for another
-            // timeout. The client only aims to complete one round in that time.
-            return self.slowest_round();
+        // The check is lenient: it accepts slow rounds from 14 s on, a little before they are due.
+        let accepts_slow_round = self.silent_for > self.timeout * 14 / 10;
+        if accepts_slow_round {
+            self.slow_round()
+        } else if self.is_taken_over {
+            self.timeout / 2
+        } else {
+            self.timeout / 10
         }
-        if self.is_taken_over {
-            // The client does not know when the previous process last reached a server, and so when
-            // the session expires. It starts a round every 2.5 s. Allow for two.
-            return self.timeout / 2;
-        }
-        // The client knows that expiry is near, and starts a round every 0.5 s. Allow for two.
-        self.timeout / 10
     }
 
-    /// Returns whether the client may already consider the session expired. It does so after 15 s
-    /// of silence: the timeout, plus up to 5 s for a server tick. This check allows it from 14 s
-    /// on.
-    fn may_assume_expiry(&self) -> bool {
-        self.silent_for > self.timeout * 14 / 10
-    }
-
-    /// Returns how long a round may take once the client assumes expiry.
-    fn slowest_round(&self) -> Duration {
-        // One dial of a round may take 5 s, all others 2.5 s together, and the back-offs 1.125 s.
-        // That makes 8.625 s, rounded up to 9 s.
+    /// Returns how long a slow round may take.
+    ///
+    /// The servers take turns at getting one long dial of 5 s, in case they are slow to answer. The
+    /// other dials share 2.5 s, and back-offs bring the total to just under 9 s. In some rounds,
+    /// the client extends the long dial, to reach even a very slow server.
+    fn slow_round(&self) -> Duration {
         let usual_round = self.timeout * 9 / 10;
-        let usual_longest_dial = self.timeout / 2;
-        // In some rounds, the client extends the long dial, to reach even a very slow server.
-        usual_round + self.longest_dial.saturating_sub(usual_longest_dial)
+        let usual_long_dial = self.timeout / 2;
+        let extension = self.longest_dial.saturating_sub(usual_long_dial);
+        usual_round + extension
     }
 }
 

@@ -18,6 +18,29 @@ use crate::{
     record::Acl,
 };
 
+/// Where a missing node is in the path, which decides its ACL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The node for which the caller gave its ACL, such as `/chroot/a/b`.
+    Target,
+    /// An ancestor of the target, below the chroot: `/chroot/a`.
+    Ancestor,
+    /// Any other ancestor of the target: `/chroot`.
+    ChrootOrAbove,
+}
+
+/// The ACL that the caller has given.
+#[derive(Clone, Copy)]
+pub(super) enum AclSource<'a> {
+    /// The ACL of the target alone.
+    OneNode(Option<&'a [Acl]>),
+    /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
+    /// recipe must be able to create them again.
+    Recipe(Option<&'a [Acl]>),
+    /// The ACL of all missing nodes.
+    AllNodes(&'a [Acl]),
+}
+
 /// Creates `path` and its missing ancestors. `modes[0]` is the mode of `path`, `modes[1]` that of
 /// its parent, and so on. `path_role` is `Target` if the caller gave its ACL for `path` itself,
 /// and `Ancestor` if for a child of `path`.
@@ -95,7 +118,8 @@ async fn create_one(
             Err(Error::Server(ErrorCode::Unimplemented)) if mode == CreateMode::Container => {
                 mode = CreateMode::Persistent
             }
-            // A server checks permissions first, so it may refuse even though the node exists.
+            // Refused by an ACL, a quota or a read-only server. The node may exist nevertheless,
+            // because a server checks permissions first.
             Err(error) if is_temporary_refusal(&error) => match client.exists(path).resend().await {
                 Ok(Some(_)) => return Ok(()),
                 // The check was inconclusive, for example throttled, so start over.
@@ -109,29 +133,6 @@ async fn create_one(
             Err(error) => wait_if_retryable(client, error).await?,
         }
     }
-}
-
-/// Where a missing node is in the path, which decides its ACL.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    /// The node for which the caller gave its ACL, such as `/chroot/a/b`.
-    Target,
-    /// An ancestor of the target, below the chroot: `/chroot/a`.
-    Ancestor,
-    /// Any other ancestor of the target: `/chroot`.
-    ChrootOrAbove,
-}
-
-/// The ACL that the caller has given.
-#[derive(Clone, Copy)]
-pub(super) enum AclSource<'a> {
-    /// The ACL of the target alone.
-    OneNode(Option<&'a [Acl]>),
-    /// The ACL of a recipe. It covers the parents below the chroot too, because all clients of the
-    /// recipe must be able to create them again.
-    Recipe(Option<&'a [Acl]>),
-    /// The ACL of all missing nodes.
-    AllNodes(&'a [Acl]),
 }
 
 impl<'a> AclSource<'a> {
@@ -155,7 +156,10 @@ impl<'a> AclSource<'a> {
             // `acl` was not given for this node, so either kind of default takes precedence.
             _ => default.for_node(path).is_some(),
         });
-        // `derive_from_child` extends `acl` if it would keep this client from creating the child.
-        if uses_default { Ok(None) } else { parent_acl::derive_from_child(client, path, acl).await.map(Some) }
+        if uses_default {
+            return Ok(None);
+        }
+        // Use `acl`, with more permissions if this client needs them to create the child.
+        parent_acl::derive_from_child(client, path, acl).await.map(Some)
     }
 }

@@ -226,12 +226,13 @@ fn a_pending_add_watch_takes_over_from_a_refused_carrier() {
     assert_eq!(pair.take_events(), ["once: NodeDataChanged /a", "persistent: NodeDataChanged /a"]);
 }
 
-// The remaining tests have a recursive watch. The session handles a later watch on its path so:
+// The remaining tests have a recursive watch. Before 3.9, a server has two watch tables, data and
+// child, and each keeps only the last watch set on a path. A recursive watch is entered in both,
+// but needs only the data table. So the session handles a later watch on the same path as follows:
 //
-// * A data watch is carried.
-// * A child watch is set on the server, because a recursive watch gets no events for unreadable
-//   children. This is safe even before 3.9: it replaces only a server entry that the recursive
-//   watch does not use.
+// * A data watch would replace the recursive one, so it is carried.
+// * A child watch is set on the server, where it changes only the child table. The recursive watch
+//   cannot carry it, because that gets no events for unreadable children.
 // * A persistent watch would replace the recursive one before 3.9. So it is requested as recursive,
 //   unless the server is known to keep both.
 
@@ -254,7 +255,7 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
         "the replay must include the carried data watch"
     );
     // Within one request, the server sets child watches before recursive ones. Before 3.9, the
-    // child watch would thus be replaced, so it follows in a request of its own.
+    // recursive watch would thus take the child watch's place in the child table.
     assert_eq!(
         sent[1].watch_paths(),
         WatchPaths { child: only_a(), ..WatchPaths::default() },
@@ -267,8 +268,9 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
 
-    // The child watch is not carried, but the server may lose it briefly while setting a recursive
-    // one. As a fallback, the session also fires it when the recursive watch reports this deletion.
+    // Fire both one-shot watches, so that the session can remove the recursive one. A child watch
+    // also fires when the recursive watch reports a deleted child. That covers the time between the
+    // two requests above, when the server has no child watch.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);

@@ -84,9 +84,9 @@ impl Watch {
 /// Tracks children that the session may not read. If one is created or deleted, a reply may show
 /// the parent's new `pzxid` before the parent's watch fires. No other event may be late.
 ///
-/// A server before 3.9 keeps one watch mode per path, so a recursive watch on `/a` replaces a child
-/// watch on `/a`. The recursive watch gets no events for unreadable children. So the server reports
-/// the change only once the session has set the child watch again.
+/// On a server before 3.9, a new recursive watch on `/a` replaces a child watch on `/a`, so the
+/// session sets the child watch again. In between, it relies on the recursive watch, which gets no
+/// events for unreadable children. The server reports their changes once the child watch is back.
 #[derive(Default)]
 pub(crate) struct UnreadableChildren {
     /// Transactions that only created or deleted such a child.
@@ -94,6 +94,42 @@ pub(crate) struct UnreadableChildren {
     /// Watches that have not yet fired for a change that a reply has shown. The set must be empty
     /// at the end of a run.
     pub(crate) overdue_watches: BTreeSet<u32>,
+}
+
+/// Checks that a deliberate disconnect fails no request with `Lost`.
+///
+/// One reason for such a disconnect is an `Unimplemented` reply. An honest server sends that only
+/// on the first use of an operation, when the session has no writes in flight. A hostile server can
+/// send it at any time, so writes may be lost. The check is then disabled for the rest of the run.
+#[derive(Default)]
+struct LostRequestCheck {
+    /// Set by a `Lost` result. The session reports the cause of the disconnect only afterwards.
+    has_lost_request: bool,
+    is_disabled: bool,
+}
+
+impl LostRequestCheck {
+    /// Scans the raw bytes for `Unimplemented`, because not every reply causes an event.
+    fn on_hostile_input(&mut self, input: &[u8]) {
+        if input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL) {
+            self.is_disabled = true;
+        }
+    }
+
+    fn on_lost_request(&mut self) {
+        self.has_lost_request = true;
+    }
+
+    fn assert_allowed_by(&self, cause: &DisconnectReason) {
+        let is_deliberate = *cause == DisconnectReason::Left;
+        if is_deliberate && !self.is_disabled {
+            assert!(!self.has_lost_request, "a deliberate disconnect has lost a request");
+        }
+    }
+
+    fn forget_losses(&mut self) {
+        self.has_lost_request = false;
+    }
 }
 
 /// The caller's view of the session. Requests and watches are keyed by their *tags*, the numbers
@@ -113,12 +149,7 @@ pub(crate) struct Ledger {
     last_answered: Option<RequestId>,
     /// Whether the session has ended, and no other has replaced it yet.
     pub(crate) ended: bool,
-    /// Whether a disconnect has failed a request with `Lost`. The session reports the cause of the
-    /// disconnect only afterwards, so `on_suspended` checks whether the failure was allowed.
-    has_lost_request: bool,
-    /// Whether a hostile server has replied `Unimplemented` at any time in this run. If so,
-    /// `on_suspended` tolerates lost requests.
-    saw_hostile_unimplemented: bool,
+    lost_requests: LostRequestCheck,
     pub(crate) unreadable_children: UnreadableChildren,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
@@ -173,11 +204,11 @@ impl Ledger {
         self.ended_watches.clear();
     }
 
-    /// Scans the input for an `Unimplemented` reply, which `on_suspended` needs to know about.
-    /// Events are not enough to detect one, because the reply to a withdrawn request causes none.
+    /// Notes the bytes that a server has sent to the session.
     pub(crate) fn on_input(&mut self, input: &[u8]) {
-        self.saw_hostile_unimplemented |= !self.servers_are_honest
-            && input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL);
+        if !self.servers_are_honest {
+            self.lost_requests.on_hostile_input(input);
+        }
     }
 
     pub(crate) fn on_event(&mut self, event: Event<u32, u32>) {
@@ -187,10 +218,10 @@ impl Ledger {
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
                 // A request also fails with `Lost` if the caller withdraws it while it waits to be
-                // resent. `on_suspended` must not blame the next disconnect for that.
+                // resent. No disconnect is to blame for that.
                 let was_withdrawn = self.withdrawn_too_late.remove(&tag);
                 if matches!(result, Err(RequestError::Lost)) && !was_withdrawn {
-                    self.has_lost_request = true;
+                    self.lost_requests.on_lost_request();
                 }
                 self.on_reply(&pending, result);
             }
@@ -206,7 +237,7 @@ impl Ledger {
     }
 
     fn on_connected(&mut self) {
-        self.has_lost_request = false;
+        self.lost_requests.forget_losses();
         self.awaiting_resync.clear();
         for (tag, watch) in &mut self.watches {
             if watch.is_set && watch.kind.is_persistent() {
@@ -217,38 +248,23 @@ impl Ledger {
         }
     }
 
-    /// Asserts that a deliberate disconnect has lost no request.
-    ///
-    /// The session also disconnects deliberately after an `Unimplemented` reply. An honest server
-    /// sends that reply only on the first use of an operation, when the session has no writes in
-    /// flight. A hostile server can send it at any time. Writes may then be lost, so the check is
-    /// skipped after such a reply.
     fn on_suspended(&mut self, cause: &DisconnectReason) {
-        let is_deliberate = *cause == DisconnectReason::Left;
-        if is_deliberate && !self.saw_hostile_unimplemented {
-            assert!(!self.has_lost_request, "a deliberate disconnect has lost a request");
-        }
+        self.lost_requests.assert_allowed_by(cause);
         // No `Resync` is due until the next connection.
         self.awaiting_resync.clear();
-        self.has_lost_request = false;
+        self.lost_requests.forget_losses();
     }
 
     fn on_ended(&mut self) {
         assert!(self.pending.is_empty(), "the session ended with pending requests: {:?}", self.pending);
+        self.lost_requests.forget_losses();
         // Reset everything except the fields that outlive a session.
-        let Self {
-            servers_are_honest,
-            saw_hostile_unimplemented,
-            removed,
-            recently_removed,
-            mut ended_watches,
-            watches,
-            ..
-        } = std::mem::take(self);
+        let Self { servers_are_honest, lost_requests, removed, recently_removed, mut ended_watches, watches, .. } =
+            std::mem::take(self);
         ended_watches.extend(watches.values().map(|watch| watch.id));
         *self = Self {
             servers_are_honest,
-            saw_hostile_unimplemented,
+            lost_requests,
             removed,
             recently_removed,
             ended_watches,
