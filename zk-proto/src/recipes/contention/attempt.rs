@@ -6,6 +6,9 @@
 //!
 //! With the optional [fast handover](super::handover), a waiter watches the second node ahead
 //! instead. It thus learns in advance that it is next, and needs no list when the holder leaves.
+//!
+//! Once the server's sequence counter is exhausted, nodes are *tied*: they get the same number.
+//! Step 2 then reads their `czxid`s, and the oldest is ahead.
 
 use super::{
     Acquired, ContenderQueue, PendingTry, WhenBusy,
@@ -88,8 +91,6 @@ impl ContenderQueue {
         let session = own.session();
         // Fast handover only: watches on the holder and on `own`, set when `names` was listed.
         let mut handover_watches = None;
-        // Once the server's sequence counter is exhausted, nodes are *tied*: they get the same
-        // number. `position` then reads their `czxid`s, and the oldest is ahead.
         let mut tie_break = TieBreak::ReadCzxids;
         loop {
             let predecessor = match self.position(&own, &names, tie_break).await? {
@@ -99,8 +100,8 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // `own` is the oldest tied node, but another has just been deleted. If a writer has
-                // downgraded to a read lock, its new node is ahead of `own`, so list again.
+                // A tied node has vanished. Its owner may have downgraded to a read lock, whose
+                // node has a lower number, so list again. `own` has already won the tie.
                 Position::FirstUnlessDowngraded => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
@@ -140,7 +141,6 @@ impl ContenderQueue {
         handover_watches: Option<Watches>,
     ) -> Result<WaitOutcome<'a>, Error> {
         match self.ahead_for_fast_handover(own, names) {
-            // The standard recipe.
             None => {
                 drop(handover_watches);
                 self.wait_for_change(own.session(), predecessor).await?;
@@ -148,7 +148,6 @@ impl ContenderQueue {
             }
             // Only the holder is ahead, so its deletion can grant the lock.
             Some(Ahead::Only(predecessor)) => self.wait_as_next(own, predecessor, handover_watches).await,
-            // Once the second node ahead is deleted, `predecessor` probably holds the lock.
             Some(Ahead::Several { predecessor, before_predecessor }) => {
                 drop(handover_watches);
                 self.wait_for_second_ahead(own, predecessor, before_predecessor).await

@@ -13,8 +13,9 @@
 //!   a cache with neither, so `/old` stays until that read is answered. A read that may add a node
 //!   is an *addition*. It is *awaited* if a removal waits for it.
 //!
-//! A `queue_*` method queues a read, and `take_next` puts it in flight. The methods that take a
-//! [`PendingRead`] are the steps of `Mirror::handle_answer`, which handles the reply.
+//! A read passes through `queue_*`, `take_next` and, at its reply, `end_flight`. The cache then
+//! applies the reply, releases what waits for it (`end_addition`, `stop_blocking_resync`), and
+//! calls `requeue` if the read is outdated, or else `remove_if_done`.
 
 use std::{fmt, sync::Arc};
 
@@ -97,8 +98,7 @@ impl PendingReads {
         self.resync_blockers = self.table.len();
     }
 
-    /// Queues a read because the node has changed. If that read is in flight, marks it as outdated
-    /// instead. `may_add_node` makes the read an addition.
+    /// Queues a read because the node has changed. `may_add_node` makes the read an addition.
     pub(super) fn queue_for_change(
         &mut self,
         path: Arc<str>,
@@ -164,9 +164,8 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. A read of a node that an event has reported as deleted needs no
-    /// request. `force_request` sends one anyway, so that the other events of the deleting
-    /// transaction arrive before the node is removed.
+    /// Takes the next read to send. `force_request` asks the server even about a `Deleted` node.
+    /// The node then stays until the reply, which follows all events of the deleting transaction.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
@@ -201,7 +200,7 @@ impl PendingReads {
         }
     }
 
-    /// Counts a read that will be resent as a new addition, which is not awaited.
+    /// Counts a resend as a new addition, so it does not prolong a removal's current wait.
     pub(super) fn begin_addition(&mut self, pending: &PendingRead) {
         if let Some(entry) = self.table.at(pending.index) {
             self.additions.insert(&mut entry.addition);

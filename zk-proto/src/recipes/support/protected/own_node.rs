@@ -86,8 +86,8 @@ impl OwnNode {
     /// the token, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
         self.created = created;
-        // The reservation marks the node as in use. If another task of the client holds it, keep
-        // identifying the node by its token.
+        // Only one task at a time can reserve a `czxid`. If another has it, such as a search for
+        // orphans, keep using the token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
             self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
         }
@@ -116,7 +116,7 @@ impl OwnNode {
     }
 
     /// Deletes the node in the background once a typical server stall is over (12 s by default).
-    /// Until then, the node makes a late create fail with `NodeExists`.
+    /// Until then, the node makes its own late create fail with `NodeExists`.
     pub(crate) fn delete_after_stall(mut self) {
         // If no late create is possible, dropping `self` starts the delete at once.
         let Some(tracker) = self.late_create_tracker() else { return };
@@ -128,10 +128,8 @@ impl OwnNode {
         });
     }
 
-    /// As `delete_after_stall`, but waits for the longest possible stall (40 s by default).
-    ///
-    /// Use it if a lost transaction, tracked by `tracker`, would create this same node. While the
-    /// node exists, a late copy of that transaction fails with `NodeExists`.
+    /// Deletes the node once the lost transaction that `tracker` follows can no longer arrive (40 s
+    /// by default). That transaction creates the same node, so until then it fails.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
@@ -243,7 +241,7 @@ impl Removable for ReleasedNode {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.to_delete.try_remove(client, session).await?;
-        // Only now look for a late create: it may have been in flight when the removal began.
+        // Do this last: a create still in flight when the removal began may since have been lost.
         if let Some(late_create) = &self.late_create {
             late_create.remove_if_created_late(client, session);
         }

@@ -4,8 +4,8 @@
 //! cause. If every server refuses, they are all down ([`quick_failures`]). If no TCP connect gets
 //! an answer, the network is lost ([`timeouts`]).
 //!
-//! An [`Obstacle`] is the way in which a dial failed: `Unreachable` if the TCP connect got no
-//! answer, `Slow` if another stage timed out. It is *proven* if the evidence fits no other one.
+//! An [`Obstacle`] is how a dial or the lost connection failed: `Unreachable` if TCP got no answer,
+//! `Slow` for any other timeout. It is *proven* if the evidence fits no other one.
 
 mod quick_failures;
 mod timeouts;
@@ -39,8 +39,8 @@ impl<'a> Outage<'a> {
     /// Describes the outage up to `until`. An outage is over when the client reconnects, or when
     /// the session ends, in which case `end` is set.
     pub(super) fn new(facts: &'a [Fact], lost: &'a LostLink, end: Option<End>, until: Instant) -> Self {
-        // Ignore dials that the server has answered (`UnknownSession`) or the client has abandoned
-        // (`Left`). They cannot explain the outage.
+        // Neither can explain the outage: a server that answers `UnknownSession` is working, and
+        // `Left` means that the client abandoned the dial.
         let is_relevant =
             |failure: &FailedDials<'_>| !matches!(failure.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
@@ -65,7 +65,7 @@ impl<'a> Outage<'a> {
         if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
-        // An outage can have both quick failures and timeouts. Blame the kind that took more time.
+        // Some dials may fail quickly while others time out. Blame the kind that took more time.
         if !self.was_mostly_waiting() {
             // The most specific evidence comes first. If none fits, try the timeouts after all.
             let quick_failure = self
@@ -80,7 +80,7 @@ impl<'a> Outage<'a> {
     }
 
     /// Returns whether the client has reconnected, and all failed dials went to the server that it
-    /// had lost. If there are other servers, such failures say nothing about the ensemble.
+    /// had lost. If there are other servers, such dials say nothing about the ensemble.
     fn is_limited_to_lost_server(&self) -> bool {
         let no_other_failed = self.failures.iter().all(|failure| failure.server.same_place(&self.lost_link.server));
         self.has_reconnected && no_other_failed && self.lost_link.server_count > 1
@@ -116,8 +116,6 @@ impl<'a> Outage<'a> {
 
     /// Distinguishes a hung server from an unreachable one. The kernel of a hung server still
     /// accepts connections and acknowledges bytes, so either proves that the network works.
-    ///
-    /// `delivery` has TCP's counters for the lost connection, if they are known.
     fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
         let accepts_connections =
             self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|failure| failure.server.same_place(&server));
@@ -128,7 +126,7 @@ impl<'a> Outage<'a> {
         Verdict { cause: LossCause::ServerSilent { server, silent }, is_certain: accepts_connections || has_acked_all }
     }
 
-    /// Returns whether TCP failed to deliver bytes on the lost connection.
+    /// Returns whether TCP's counters, if known, show retransmissions and unacknowledged bytes.
     fn has_lost_packets(&self) -> bool {
         self.lost_link.delivery.is_some_and(|delivery| delivery.is_cut_off())
     }
@@ -138,7 +136,7 @@ impl<'a> Outage<'a> {
     }
 
     fn any_failed_with(&self, obstacle: Obstacle) -> bool {
-        self.failures.iter().any(|failure| failure.obstacle == obstacle)
+        self.failed_with(obstacle).next().is_some()
     }
 
     fn all_failures_prove(&self, obstacle: Obstacle) -> bool {

@@ -97,7 +97,7 @@ impl OpSet {
         self.0 & other.0 != 0
     }
 
-    /// Returns what a server that supports `self` must support: all operations up to that release.
+    /// Returns the [`OPTIONAL_OPS`] that support for `self` implies: all up to its newest release.
     pub(super) fn and_older(self) -> Self {
         let Some((_, newest_release)) = OPTIONAL_OPS.into_iter().rfind(|(op, _)| self.contains(*op)) else {
             return self;
@@ -129,9 +129,8 @@ fn bit(op: OpCode) -> u16 {
 /// operation, so `suspect` holds the multi's newest optional operation, or is empty if it has none.
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
     match suspect.single_op() {
-        // There is no operation to blame.
-        None => suspect,
-        // Blame only `create2`, because "3.5.0 or later" would disable every optional operation.
+        None => OpSet::EMPTY,
+        // A guess must not disable every optional operation, as "3.5.0 or later" would.
         Some(OpCode::Create2) => OpSet::CREATE2,
         // A `create2` in the same multi may be the real cause, and falling back to `create` is
         // harmless.
