@@ -4,6 +4,10 @@
 //! descendants in `/proc`. An orphan that has started its own Unix session (`setsid`) is taken for
 //! a daemon and left alone. On other systems, only the command's own process group is known.
 //!
+//! A signal must not turn a descendant into such a daemon. Suppose that a script waits for a child
+//! that has its own session, and a signal kills the script. The child is now an orphan, but still
+//! has to be stopped. So a process that was once *known* as a descendant stays one.
+//!
 //! A `Target` identifies the command's process. Its `own_group` is `None` if the command was not
 //! started in a process group of its own.
 
@@ -30,13 +34,11 @@ use super::unix::{StopSignal, Target};
 pub(crate) struct Descendants {
     /// Children of this process that do not belong to the command.
     unrelated_children: BTreeSet<Identity>,
-    /// The result of the last `find_running`. These processes stay tracked even if they become
-    /// orphans that look like daemons.
+    /// The result of the last `find_running`.
     known: BTreeSet<Identity>,
 }
 
-/// The descendants at the time when `zk` forwarded a signal. If the signal kills a parent, a child
-/// with its own Unix session becomes an orphan, and looks like a daemon. This set keeps it tracked.
+/// The descendants at the time when `zk` forwarded a signal. `find_running` moves them to `known`.
 ///
 /// It is global because the signal handler has no access to the [`Descendants`].
 static KNOWN_BEFORE_SIGNAL: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
@@ -133,8 +135,10 @@ impl Drop for Descendants {
     }
 }
 
-/// Adds `root` and its descendants to [`KNOWN_BEFORE_SIGNAL`]. Returns the descendants that are in
-/// the same process group as `root`.
+/// Adds `root` and its descendants to [`KNOWN_BEFORE_SIGNAL`].
+///
+/// Returns the descendants in the process group of `root`. The caller signals them one by one if
+/// `root` was not started in a group of its own.
 pub(super) fn record_before_signal(root: Pid) -> Vec<Pid> {
     let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
     KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
@@ -165,12 +169,13 @@ pub(crate) fn wait_until_exited(child: &mut Child) {
     _ = wait_for_exit(&WaitId::Pid(id));
 }
 
-/// Returns when `command` has exited, or earlier if an orphan cannot be reaped.
+/// Blocks until `command` has exited, or an orphan cannot be reaped.
 fn reap_orphans_while_running(command: Pid) {
     // While the command is running, a child that exits is an orphan.
     while wait_for_exit(&WaitId::All).is_ok() && is_running(command) {
         let has_reaped = reap_children_except(command);
         if !has_reaped {
+            // `wait_for_exit` would report the same child again, in a busy loop.
             return;
         }
         // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.

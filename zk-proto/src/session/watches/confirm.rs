@@ -1,9 +1,10 @@
 //! Records a watch as set when its request has succeeded.
 //!
 //! Before 3.9, a server has two watch tables, data and child. A persistent or recursive watch is in
-//! both. Each table keeps one watch per path, so a new watch replaces the old (ZOOKEEPER-4466). To
-//! avoid that, the session lets an existing watch supply the events of a new one where it can. The
-//! new watch is then *carried*, and the existing one is its *carrier*:
+//! both. Each table keeps one watch per path, so a new watch replaces the old (ZOOKEEPER-4466).
+//! For such a server, `server_keeps_all_kinds` is false.
+//!
+//! Where possible, one watch (the *carrier*) supplies the events of another, *carried* watch:
 //!
 //! * If `/a` has a persistent watch, a `getData /a` is sent without its watch flag.
 //! * If `/a` has a recursive watch, a new persistent watch on `/a` is requested as recursive.
@@ -37,13 +38,14 @@ type MissingWatch = (Arc<str>, WatchKind);
 
 impl<W: Clone> Registry<W> {
     /// Handles the successful reply for watch `id`. `kind` is the watch's final kind: an `exists`
-    /// sets a `Data` or an `Exist` watch, depending on whether it has found the node.
+    /// sets a `Data` or an `Exist` watch, depending on whether it has found the node. All changes
+    /// up to `last_zxid` have been reported.
     pub(super) fn confirm(&mut self, id: WatchId, kind: WatchKind, last_zxid: Zxid) -> FollowUp {
         let Some(pending) = self.slots.get(id) else { return FollowUp::default() };
         let &Watch { path, carried, stage, .. } = pending;
         // The server sets a watch even if its caller has abandoned it before the reply.
         let is_wanted = stage != Stage::Abandoned;
-        // Recursive, if this is a carried persistent watch.
+        // A carried persistent watch was requested as recursive.
         let requested_kind = pending.requested_kind();
         self.change(id, path, |watch| {
             watch.kind = kind;
@@ -52,7 +54,8 @@ impl<W: Clone> Registry<W> {
             }
         });
 
-        let missing = if kind.is_persistent() {
+        let is_add_watch = kind.is_persistent();
+        let missing = if is_add_watch {
             self.confirm_add_watch(path, requested_kind, is_wanted, last_zxid)
         } else {
             self.confirm_read(id, path, kind, carried, is_wanted)
@@ -87,8 +90,7 @@ impl<W: Clone> Registry<W> {
         Some(self.schedule_missing_watch(path, kind))
     }
 
-    /// Records that an `addWatch` has set a watch of `requested_kind` on the server. If that has
-    /// replaced a child watch, returns the child watch, which must be set again.
+    /// Records a persistent or recursive watch. Returns the child watch it has replaced, if any.
     fn confirm_add_watch(
         &mut self,
         path: PathKey,

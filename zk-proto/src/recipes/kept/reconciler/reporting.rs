@@ -19,20 +19,22 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 /// What `logged_error` holds once a blocked path has been logged.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
+/// A *generation* numbers the caller's changes of the data. `status.publish` takes the one that
+/// the node has, and sets `Presence::is_current` if that is the latest.
+const UNKNOWN_GENERATION: Option<u64> = None;
+
 impl Reconciler {
-    /// Publishes `state`, and wakes the handle's waiters if it has changed.
+    /// Publishes `state`. Wakes the handle's waiters if `status.publish` reports a change.
     pub(super) fn publish(&self, state: KeptState) {
-        let confirmed_generation = None;
-        self.status.update(|status| status.publish(state, confirmed_generation));
+        self.status.update(|status| status.publish(state, UNKNOWN_GENERATION));
     }
 
     pub(super) fn publish_failure(&self, error: &Error) {
-        let confirmed_generation = None;
         let mut is_new = false;
         self.status.update(|status| {
             is_new = status.logged_error.as_ref() != Some(error);
             status.logged_error = Some(error.clone());
-            status.publish(KeptState::Failed(error.clone()), confirmed_generation)
+            status.publish(KeptState::Failed(error.clone()), UNKNOWN_GENERATION)
         });
         if is_new {
             Report::KeptNodeFailed(error).emit(&self.client, &self.spec.path);
@@ -63,7 +65,7 @@ impl Reconciler {
     /// Returns `None` while the number of a sequential node is unknown.
     fn present_state(&self, stat: Stat) -> Option<KeptState> {
         let path = self.location.path()?.clone();
-        // `is_current` is a placeholder, which `SharedStatus::publish` overwrites.
+        // `status.publish` sets `is_current`.
         Some(KeptState::Present(Presence { path, created: stat.czxid, is_current: false }))
     }
 
@@ -76,14 +78,12 @@ impl Reconciler {
             self.blocked_timer = None;
             return;
         }
-        // The timer runs only while the client is connected. Otherwise the other node might be gone
-        // without the client knowing.
-        let State::Connected { timeout, .. } = self.client.state() else {
-            self.blocked_timer = None;
-            return;
-        };
-        if self.blocked_timer.is_none() {
-            self.blocked_timer = Some(self.client.sleep(timeout * SESSION_TIMEOUTS_BEFORE_WARNING));
+        match self.client.state() {
+            State::Connected { timeout, .. } => {
+                self.blocked_timer.get_or_insert_with(|| self.client.sleep(timeout * SESSION_TIMEOUTS_BEFORE_WARNING));
+            }
+            // While disconnected, the other node might be gone without the client knowing.
+            _ => self.blocked_timer = None,
         }
     }
 

@@ -21,7 +21,8 @@ const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 /// a path that begins with `/guarded`.
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
-const MAX_TASKS: usize = 3;
+const MAX_TASKS_PER_PROCESS: usize = 3;
+/// The odds of an acquire without a time limit. A try, a timeout and a cancel each have weight 1.
 const WAIT_WEIGHTS: WaitWeights = WaitWeights { undisturbed: 3, with_deletion: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -50,7 +51,7 @@ impl Script for MultiLocks {
 
     fn start(worker: Worker<Self>) {
         // Each task creates `GUARDED`, and repeats `lock_once` until faults end.
-        spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, MAX_TASKS_PER_PROCESS, &GUARDED, Worker::<Self>::lock_once);
     }
 
     /// Runs once faults have ended and clients have had time to finish. No node of a holder or
@@ -91,7 +92,7 @@ impl Worker<MultiLocks> {
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
         let AcquirePlan { attempt, with_deletion } = self.draw_plan(WAIT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
         if with_deletion {
-            self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, Parent::Random(&LOCKS)));
+            self.spawn_lock_node_deletion();
         }
         let call = async {
             match attempt {
@@ -106,19 +107,28 @@ impl Worker<MultiLocks> {
         }
     }
 
-    /// Checks that all guards belong to one session and that none is lost. Then writes their
-    /// fencing tokens a few times, and drops or releases the guards.
-    async fn hold(&self, paths: &[&str], guards: MultiLockGuard) {
-        self.note(|| format!("holds {:?}", guards.iter().map(|(_, guard)| guard.path()).collect::<Vec<_>>()));
-        self.count("got several");
+    /// Within a second, deletes a holder's or waiter's node of a random lock, as an operator might.
+    fn spawn_lock_node_deletion(&self) {
+        self.spawn(self.task.clone().delete_first_child_after(Pause { max_ms: 1_000 }, Parent::Random(&LOCKS)));
+    }
+
+    fn check_held_in_one_session(&self, guards: &MultiLockGuard) {
+        let is_lock_node = |path: &str| path.starts_with("/locks/");
         let is_held = |guard: &LockGuard| {
             guard.session() == guards.session()
                 && !matches!(guard.status(), LockStatus::Lost(_))
-                && guard.path().starts_with("/locks/")
+                && is_lock_node(guard.path())
         };
         self.require(guards.iter().all(|(_, guard)| is_held(guard)), || {
             format!("expected all locks to be held in one session: {guards:?}")
         });
+    }
+
+    /// Writes the guards' fencing tokens a few times, and then drops or releases the guards.
+    async fn hold(&self, paths: &[&str], guards: MultiLockGuard) {
+        self.note(|| format!("holds {:?}", guards.iter().map(|(_, guard)| guard.path()).collect::<Vec<_>>()));
+        self.count("got several");
+        self.check_held_in_one_session(&guards);
         for _ in 0..self.between(1, 3) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {

@@ -30,32 +30,8 @@ use crate::{
 };
 
 /// The positions of the operations in [`ClaimTarget::transaction`].
-const CHECK_ENTRY: usize = 0;
-const CREATE_CLAIM: usize = 1;
-
-#[derive(Debug)]
-pub(super) enum ClaimOutcome {
-    /// Holds the guard of the claim, and the item as of that claim.
-    Won(OwnNode, Box<Item>),
-    HeldByOther,
-    EntryGone,
-    /// The entry has changed since it was read, or another client has deleted the claim.
-    EntryOrClaimChanged,
-}
-
-enum CreateOutcome {
-    /// `item` is set if a pipelined read has returned it.
-    Created { czxid: Zxid, item: Option<Item> },
-    /// Holds the reason, which is never `ClaimOutcome::Won`.
-    Unclaimable(ClaimOutcome),
-}
-
-impl CreateOutcome {
-    /// For a claim that a search has found by its token, for example after a lost reply.
-    fn found(czxid: Zxid) -> Self {
-        Self::Created { czxid, item: None }
-    }
-}
+const ENTRY_OP: usize = 0;
+const CLAIM_OP: usize = 1;
 
 /// Whether a worker reads the entry before, with or after its claim.
 ///
@@ -72,6 +48,30 @@ pub(super) enum Strategy {
     ReadAfterWinning,
     /// The caller has already read the entry, so the transaction can count the claim.
     ReadFirstAndCount(Box<Item>),
+}
+
+#[derive(Debug)]
+pub(super) enum ClaimOutcome {
+    /// Holds the guard of the claim, and the item as of that claim.
+    Won(OwnNode, Box<Item>),
+    HeldByOther,
+    EntryGone,
+    /// The entry has changed since it was read, or another client has deleted the claim.
+    EntryOrClaimChanged,
+}
+
+enum CreateOutcome {
+    /// `czxid` tells this claim from later ones. `item` is set if a `PipelineRead` returned it.
+    Created { czxid: Zxid, item: Option<Item> },
+    /// Holds the reason, which is never `ClaimOutcome::Won`.
+    Unclaimable(ClaimOutcome),
+}
+
+impl CreateOutcome {
+    /// For a claim that a search has found by its token.
+    fn found(czxid: Zxid) -> Self {
+        Self::Created { czxid, item: None }
+    }
 }
 
 /// An entry that a worker is about to claim.
@@ -105,7 +105,7 @@ impl<'a> ClaimTarget<'a> {
         path::name(&self.entry_path)
     }
 
-    /// Claims the entry, unless another worker has claimed it.
+    /// Tries to claim the entry. The winner then reads it, if it has not done so yet.
     pub(super) async fn claim(&self) -> Result<ClaimOutcome, Error> {
         let Self { store, session, claim_path, token, .. } = self;
         let client = &store.client;
@@ -137,7 +137,7 @@ impl<'a> ClaimTarget<'a> {
 
     /// Returns the transaction that creates the claim. It fails if the entry is gone.
     pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        let condition = match &self.strategy {
+        let entry_op = match &self.strategy {
             Strategy::ReadFirstAndCount(item) => {
                 Op::SetData(SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() })
             }
@@ -147,7 +147,7 @@ impl<'a> ClaimTarget<'a> {
         };
         let mut create = Create2::new(&self.claim_path, self.token.as_bytes()).mode(CreateMode::Ephemeral);
         create.acl = self.store.acl();
-        self.store.client.multi().op(condition).create_with(create).in_session(self.session)
+        self.store.client.multi().op(entry_op).create_with(create).in_session(self.session)
     }
 
     /// Makes one attempt to create the claim. Returns `None` if the claim was created, but no reply
@@ -170,9 +170,9 @@ impl<'a> ClaimTarget<'a> {
 pub(super) fn why_unclaimable(error: &Error) -> Option<ClaimOutcome> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {
-        (CHECK_ENTRY, ErrorCode::NoNode) => Some(ClaimOutcome::EntryGone),
-        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(ClaimOutcome::EntryOrClaimChanged),
-        (CREATE_CLAIM, ErrorCode::NodeExists) => Some(ClaimOutcome::HeldByOther),
+        (ENTRY_OP, ErrorCode::NoNode) => Some(ClaimOutcome::EntryGone),
+        (ENTRY_OP, ErrorCode::BadVersion) => Some(ClaimOutcome::EntryOrClaimChanged),
+        (CLAIM_OP, ErrorCode::NodeExists) => Some(ClaimOutcome::HeldByOther),
         _ => None,
     }
 }
