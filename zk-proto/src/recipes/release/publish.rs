@@ -1,12 +1,12 @@
 //! Publishes a new *release*, a version of a [`ConfigReleases`](super::ConfigReleases)
 //! configuration.
 //!
-//! The client creates a node with a child for each setting. It makes that release current by
-//! writing its name to the *pointer* node, with a compare-and-set. For ten small settings, one
+//! The client creates a node with a child for each setting. A [`Switch`] makes that release current
+//! by writing its name to the *pointer* node, with a compare-and-set. For ten small settings, one
 //! transaction does both. A thousand are first written in several transactions, as a [`Draft`].
 //!
-//! If another publisher sets the pointer first, the next attempt reuses the draft's nodes. A server
-//! keeps its last 500 transactions in memory, so rewriting them each time would fill its heap.
+//! If another publisher sets the pointer first (a *conflict*), the retry reuses the draft. A server
+//! keeps its last 500 transactions in memory, so rewriting the draft each time would fill its heap.
 
 use bytes::Bytes;
 

@@ -2,7 +2,8 @@
 //! lost its connection. The tests in `verdicts.rs` compare that report with the faults.
 //!
 //! Faults and servers follow the wall clock. The session's timers follow the monotonic clock, which
-//! stops while the machine is suspended.
+//! stops while the machine is suspended. The session also gets readings of the wall clock, so that
+//! it can detect a suspension.
 
 use std::ops::Range;
 
@@ -180,19 +181,27 @@ impl FaultySession {
 
     /// Advances to `to`, and further to the end of any stall or suspension.
     fn advance(&mut self, to: Duration) {
-        let before = self.wall_time;
         self.wall_time = to;
         self.start_due_faults();
         if self.is_active(Fault::NoLeader) {
-            // A new leader gives each session its whole timeout again. As a simplification, the
-            // model counts that timeout from the last election in the schedule.
-            let last_election = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap();
-            self.timeout_start = last_election.to;
+            self.postpone_timeout_until_elected();
         }
         self.skip_client_pauses();
-        if self.wall_time != before && self.is_server_responsive() {
+        if self.is_server_responsive() {
             self.let_server_catch_up();
         }
+    }
+
+    /// A new leader gives each session its whole timeout again. As a simplification, the model
+    /// counts that timeout from the end of the last election in the schedule.
+    fn postpone_timeout_until_elected(&mut self) {
+        let last_election = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap();
+        self.timeout_start = last_election.to;
+    }
+
+    /// Restarts the session timeout, unless an election has postponed its start beyond now.
+    fn restart_timeout(&mut self) {
+        self.timeout_start = self.timeout_start.max(self.wall_time);
     }
 
     /// Closes the connection or the session for the faults that begin exactly now.
@@ -335,7 +344,7 @@ impl FaultySession {
                 Handshake { timeout_ms, ..Handshake::default() }.frame()
             };
             link.is_handshake_done = true;
-            self.timeout_start = self.timeout_start.max(self.wall_time);
+            self.restart_timeout();
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
         }
     }

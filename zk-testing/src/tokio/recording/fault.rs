@@ -184,11 +184,7 @@ pub(crate) enum Variant {
 }
 
 impl Variant {
-    /// Returns the variant to try besides `Basic`. For faults that have only `Basic`, this returns
-    /// `AfterRequest`, which `Injection::is_applicable` then rejects.
-    fn second_of(fault: Fault) -> Self {
-        if fault == Fault::Lagging { Self::OneChangeBehind } else { Self::AfterRequest }
-    }
+    const ALL: [Self; 3] = [Self::Basic, Self::AfterRequest, Self::OneChangeBehind];
 }
 
 /// Marks the second variant in a run's name, as in `c1r3-slow-after`. `OneChangeBehind` uses the
@@ -198,13 +194,11 @@ const SECOND_VARIANT_SUFFIX: &str = "-after";
 impl Injection {
     /// Returns all faults that can be injected at a fault point.
     pub(crate) fn all(point: FaultPoint, context: FaultContext) -> impl Iterator<Item = Self> {
-        let variants =
-            move |fault| [Variant::Basic, Variant::second_of(fault)].map(|variant| Self { point, fault, variant });
+        let variants = move |fault| Variant::ALL.map(|variant| Self { point, fault, variant });
         Fault::ALL.into_iter().flat_map(variants).filter(move |injection| injection.is_applicable(context))
     }
 
     pub(super) fn is_applicable(self, context: FaultContext) -> bool {
-        let is_request = self.point.kind == PointKind::Request;
         if context.is_fault_exempt {
             return false;
         }
@@ -214,16 +208,18 @@ impl Injection {
         if context.is_closing {
             return self.fault == Fault::Cut && self.variant == Variant::Basic;
         }
-        if self.variant != Variant::Basic {
-            return match self.fault {
-                Fault::Slow => is_request,
-                Fault::Isolated => context.is_write,
-                Fault::Lagging => context.unseen_changes >= 2,
-                Fault::Crashed => context.is_in_process && context.is_write,
-                // The other faults have no second variant.
-                _ => false,
-            };
+        match (self.variant, self.fault) {
+            (Variant::Basic, _) => self.is_basic_variant_applicable(context),
+            (Variant::AfterRequest, Fault::Slow) => self.point.kind == PointKind::Request,
+            (Variant::AfterRequest, Fault::Isolated) => context.is_write,
+            (Variant::AfterRequest, Fault::Crashed) => context.is_in_process && context.is_write,
+            (Variant::OneChangeBehind, Fault::Lagging) => context.unseen_changes >= 2,
+            (Variant::AfterRequest | Variant::OneChangeBehind, _) => false,
         }
+    }
+
+    fn is_basic_variant_applicable(self, context: FaultContext) -> bool {
+        let is_request = self.point.kind == PointKind::Request;
         match self.fault {
             Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage => true,
             Fault::Lost | Fault::Throttled => is_request,
@@ -260,7 +256,13 @@ impl Injection {
         let (point, rest) = name.trim().strip_prefix('c')?.split_once('-')?;
         let fault_name = rest.strip_suffix(SECOND_VARIANT_SUFFIX).unwrap_or(rest);
         let fault = Fault::ALL.into_iter().find(|known| known.name() == fault_name)?;
-        let variant = if rest.ends_with(SECOND_VARIANT_SUFFIX) { Variant::second_of(fault) } else { Variant::Basic };
+        let variant = if !rest.ends_with(SECOND_VARIANT_SUFFIX) {
+            Variant::Basic
+        } else if fault == Fault::Lagging {
+            Variant::OneChangeBehind
+        } else {
+            Variant::AfterRequest
+        };
         let kind = PointKind::ALL.into_iter().find(|kind| point.contains(kind.letter()))?;
         let (client, number) = point.split_once(kind.letter())?;
         let point = FaultPoint { client: client.parse().ok()?, kind, number: number.parse().ok()? };

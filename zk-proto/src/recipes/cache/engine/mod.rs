@@ -29,9 +29,10 @@
 //! * `Mirror::require_resync` keeps that mark until a new resync has started and finished. This is
 //!   necessary whenever events may have been missed.
 //!
-//! The engine uses either one recursive watch, or one-shot watches on each node. A resync starts
-//! only once the recursive watch is set, or it could miss changes. With one-shot watches, it starts
-//! as soon as the client is connected, because its reads set them.
+//! The engine uses one recursive watch, or one-shot watches on each node. It falls back to those if
+//! the recursive watch is unsupported, denied or *noisy*: too many events are for nodes too deep to
+//! be cached. A resync must wait for the recursive watch, or it could miss changes. With one-shot
+//! watches, it starts as soon as the client is connected, because its reads set them.
 //!
 //! | situation | view | resync |
 //! |---|---|---|
@@ -141,8 +142,8 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Whether the session resends lost reads even if they set a watch. Only then can it detect a
-    /// [read](reads) that keeps causing disconnects.
+    /// Set from a lost read until the mirror has caught up. The session then also resends reads
+    /// that set a watch, and fails one that keeps causing disconnects.
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
@@ -173,7 +174,6 @@ struct Engine {
     poll_count: u32,
     /// Set while one-shot watches are used as a fallback for the recursive watch.
     fallback_reason: Option<FallbackReason>,
-    /// Counts the events of the recursive watch for nodes too deep to be cached.
     noise: NoiseMeter,
 }
 
@@ -205,8 +205,8 @@ impl Engine {
                 self.start_new_recursive_watch();
             }
             Input::WatchAdded(Ok(watcher)) => {
-                // With a size limit, a burst of events could overflow the watcher's queue and force
-                // a new resync. `take_events` keeps the queue short.
+                // A burst of events must not overflow the watcher's queue, which forces a resync.
+                // `poll_input` keeps the queue short.
                 watcher.remove_event_limit();
                 self.watch = Watch::Recursive { watcher: Some(watcher), add_watch_reply: None };
                 self.start_resync();
@@ -236,6 +236,7 @@ impl Engine {
                 state.mirror.force_removals();
                 state.mark_view_stale();
             }),
+            // The fallback from a noisy watch is over.
             Input::RetryRecursiveWatch => self.start_new_recursive_watch(),
             Input::NodeChecked((path, reply)) => {
                 self.shared.change(|state| state.mirror.handle_periodic_check(&path, &reply));

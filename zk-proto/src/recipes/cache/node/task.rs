@@ -47,7 +47,7 @@ enum Input {
     NodeRead(Result<NodeRead, Error>),
     /// The watch has fired, or the back-off is over.
     ReadAgain,
-    /// The watch has ended with its session. The task waits for the next session.
+    /// The watch has ended with its session, or the timer with the client.
     SessionOver,
 }
 
@@ -62,7 +62,7 @@ struct Task {
     path: String,
     client: Background,
     is_connected: bool,
-    /// The delay before a failed read is retried: from 1 s to 64 s (`Backoff::LONG`).
+    /// The delay before a failed read is retried.
     backoff: Backoff,
     lost_reads: u32,
 }
@@ -93,7 +93,7 @@ pub(super) async fn run(
                 task.update_view(|view| view.is_stale = true);
                 waiting
             }
-            Input::ReadAgain => task.start_full_read(waiting),
+            Input::ReadAgain => task.start_uncached_read(waiting),
             Input::NodeRead(Ok(read)) => task.handle_reply(read),
             Input::NodeRead(Err(Error::Lost)) => task.handle_lost_read(),
             Input::SessionOver | Input::NodeRead(Err(Error::Ended { .. })) => {
@@ -125,10 +125,12 @@ impl Task {
     fn handle_connected(&mut self, waiting: Waiting) -> Waiting {
         self.is_connected = true;
         if self.lost_reads >= SUSPICIOUS_LOST_READS {
-            // The read probably causes the disconnects, so let its back-off continue. Only a read
-            // in flight is restarted, because its session may have ended.
-            let is_reading = matches!(waiting, Waiting::Reply(_));
-            return if is_reading { self.start_full_read(waiting) } else { waiting };
+            return match waiting {
+                // This read may belong to an ended session.
+                Waiting::Reply(_) => self.start_uncached_read(waiting),
+                // Reading probably causes the disconnects, so keep backing off.
+                Waiting::Connection | Waiting::Change { .. } => waiting,
+            };
         }
         self.backoff.reset();
         // Read after every reconnect, because the server may reject the restored watch. After an
@@ -165,7 +167,7 @@ impl Task {
         Waiting::Change { watcher: None, retry: Some(retry) }
     }
 
-    fn start_full_read(&self, before: Waiting) -> Waiting {
+    fn start_uncached_read(&self, before: Waiting) -> Waiting {
         self.start_read(None, before)
     }
 

@@ -7,6 +7,9 @@
 //! 2. The `set` is cancelled or fails, and a later call of the same session succeeds.
 //! 3. The stalled server delivers the create.
 //!
+//! The stall is over by step 3, so the check of that create cannot see it. A [`Setter`] therefore
+//! looks for a stall at both moments of step 2, and remembers it.
+//!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
 
@@ -39,7 +42,8 @@ pub(super) struct Setter {
 }
 
 impl Setter {
-    /// Uses up the allowance for one late write. Returns whether it belonged to `session`.
+    /// Clears the allowance for one late write, whichever session has it. Returns whether that was
+    /// `session`.
     fn take_late_write_allowance(&self, session: Option<SessionId>) -> bool {
         self.late_write_session.take() == session
     }
@@ -106,7 +110,8 @@ impl Worker<BarrierScript> {
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
         let is_cancelled_or_failed = matches!(outcome, None | Some(None));
         if is_cancelled_or_failed {
-            // This `set` stays unresolved, and a server may still hold its create.
+            // This `set` stays unresolved until a later call succeeds. Its create may come even
+            // after that, as a late write.
             self.allow_late_write_if_stalled(setter);
             return;
         }

@@ -6,12 +6,12 @@
 //! * The entry's data, to work on the item.
 //! * The claim's `czxid`, to tell this node from another worker's later claim at the same path.
 //!
-//! The worker's [`Strategy`] says which of them it reads right behind the transaction:
+//! A [`ClaimTarget`] is one such attempt. Its [`Strategy`] says what it reads at once:
 //!
 //! * `PipelineRead`: both.
 //! * `ReadAfterWinning`: only the claim. The entry is read once the claim has succeeded.
-//! * `ReadFirstAndCount`: neither. The worker has read the entry before. Its transaction counts the
-//!   claim with a `setData` of the entry, whose result has the zxid.
+//! * `ReadFirstAndCount`: neither. The worker has read the entry before. Its transaction counts
+//!   deliveries in the entry's version, with a `setData` whose result has the zxid.
 
 use super::{ClaimOutcome, ClaimTarget, Item, OwnNode, Strategy};
 use crate::{
