@@ -5,8 +5,9 @@
 //!
 //! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A server may
 //! accept the TCP connection and then stay silent. If its host name has other addresses to try, the
-//! *address timer* limits the wait for the TLS and ZooKeeper handshakes. That limit grows with the
-//! number of dials since a connection last worked (`dials_since_stable`).
+//! *address timer* (`address_deadline`) limits the TLS handshake, and restarts for the ZooKeeper
+//! handshake. It is off until TCP is connected. Its limit grows with the number of dials since a
+//! connection last worked (`dials_since_stable`).
 //!
 //! `history` collects facts for [`Session::last_loss`], which explains a lost connection.
 
@@ -40,14 +41,14 @@ impl<T, W: Clone> Machine for Session<T, W> {
             return;
         }
         attempt.stage = Some(stage);
+        attempt.address_deadline = None;
         match stage {
             Stage::Connect { addresses } => {
                 attempt.addresses = addresses;
-                attempt.address_deadline = None;
                 self.note_address_count(addresses);
             }
             Stage::Tls => attempt.start_address_timer(self.now, self.dials_since_stable),
-            _ => attempt.address_deadline = None,
+            _ => {}
         }
     }
 
@@ -165,7 +166,8 @@ impl<T, W: Clone> Session<T, W> {
         let previous_count = self.rotation.servers_per_name();
         self.rotation.note_addresses(addresses);
         if self.rotation.servers_per_name() != previous_count {
-            // Forget which servers have closed handshakes: their address indexes are now invalid.
+            // This record of failed handshakes identifies a server by its position among the
+            // addresses, which depends on their count.
             self.closed_handshakes = None;
         }
     }

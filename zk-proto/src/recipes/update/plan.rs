@@ -19,9 +19,12 @@ use crate::{
     request::{Create2, Delete, Op, SetData, Version},
 };
 
+/// What a commit looks up before it makes its [`Plan`].
 pub(super) struct Preconditions<'a> {
+    /// The nodes that get an absence check.
     pub(super) must_stay_absent: BTreeSet<String>,
-    /// The state of each node to be changed. After a lost reply, it is compared with the server's.
+    /// The old states of the nodes to be changed. After a lost reply, they are compared with the
+    /// current ones: a single node without its write proves that the `multi` has not been applied.
     pub(super) prior_states: Vec<(&'a str, PriorState)>,
 }
 
@@ -81,7 +84,7 @@ impl Commit {
         for (path, node) in &self.nodes {
             match (&node.read, &node.intent) {
                 (Some(State::Absent), Intent::Write(_)) => {
-                    // Record the parent's `pzxid`, which changes if the node is created.
+                    // A create changes the parent's child list. A missing parent offers no proof.
                     let parent = path::parent(path).unwrap_or("/");
                     if let Some(stat) = self.client.exists(parent).resend().retry_throttled().await? {
                         prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));

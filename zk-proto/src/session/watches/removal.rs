@@ -4,7 +4,7 @@
 //! recursive. A `removeWatches` request takes a path off one list, or off all of them.
 //!
 //! Before 3.9, the four lists share two tables, data and child, with one entry per path in each
-//! (ZOOKEEPER-4466). This has two consequences:
+//! (ZOOKEEPER-4466). A persistent or recursive watch is in both tables. So:
 //!
 //! * Removing one watch can take away the entry of another.
 //! * Setting a watch can overwrite another's entry. To avoid that, the session lets an existing
@@ -91,9 +91,11 @@ impl<W: Clone> Registry<W> {
     fn can_remove_singly(&self, list: List, all_lists: ListSet) -> bool {
         // Entries are shared only before 3.9, and only with a persistent or recursive watch.
         let may_share_entries = !self.server_keeps_all_kinds && all_lists.overlaps(PERSISTENT_LISTS);
-        // Persistent and recursive watches both need the entry in the data table, so that must
-        // stay. The entry in the child table can be removed unless a persistent watch needs it.
-        !may_share_entries || (list == List::Child && !all_lists.contains(List::Persistent))
+        if !may_share_entries {
+            return true;
+        }
+        // A persistent watch needs both its entries, a recursive one only that in the data table.
+        list == List::Child && !all_lists.contains(List::Persistent)
     }
 
     fn used_lists(&self, path: PathKey) -> ListSet {
@@ -111,9 +113,10 @@ impl<W: Clone> Registry<W> {
     /// Returns the lists that may hold the carrier of a carried watch.
     fn carrier_lists(&self, watch: &Watch<W>) -> ListSet {
         match watch.kind {
-            // No carrier is needed: the server (3.9 or later, or ClickHouse Keeper) has this watch.
+            // A watch may be marked `carried` although the server (3.9 or later, or ClickHouse
+            // Keeper) keeps it separately. It then needs no carrier.
             WatchKind::Persistent if self.server_keeps_persistent_watch(watch.path) => ListSet::EMPTY,
-            // The recursive watch has taken its place.
+            // Otherwise, it relies on a recursive watch on the same path.
             WatchKind::Persistent => ListSet::of(List::Recursive),
             // A recursive watch gets no child events.
             WatchKind::Child => ListSet::of(List::Persistent),

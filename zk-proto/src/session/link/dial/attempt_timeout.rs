@@ -12,15 +12,11 @@
 //!
 //! A client with a session to resume has to try every server in time, so it usually allows less:
 //!
-//! * Before the session's expiry, each attempt gets a share of the [`TimeLeft`].
-//! * After it, the session survives only if the ensemble was down: a restarted ensemble keeps it
+//! * Before the session's presumed expiry, each attempt gets a share of the [`TimeLeft`].
+//! * After that, the session exists only if the ensemble was down: a restarted ensemble keeps it
 //!   for one more timeout. For a round to fit into that time, only one *favoured* server gets long
 //!   attempts. The others share a quarter of the timeout: 1.25 s each. The servers take turns, one
-//!   cycle each:
-//!
-//! | rounds | 0 to 3 | 4 to 7 | 8 to 11 | 12 to 15 |
-//! |---|---|---|---|---|
-//! | favoured server | first | second | third | first |
+//!   cycle each.
 
 use core::time::Duration;
 
@@ -103,26 +99,21 @@ impl<T, W: Clone> Session<T, W> {
         let has_time_at = |at| self.liveness.time_left(at).is_some();
         let ran_out_in_last_round = self.has_session_id() && has_time_at(self.round_began) && !has_time_at(self.now);
         if ran_out_in_last_round && self.rotation.silent_count() == self.rotation.len() {
-            self.skip_to_round(self.later_round_with_long_first_attempt());
+            self.skip_to_long_attempt();
         }
     }
 
-    /// Returns a round in which the first server is favoured and has a long limit. With three
-    /// servers, after round 1, that is round 13: the `DOUBLE_ROUND` of the cycle 12 to 15.
-    fn later_round_with_long_first_attempt(&self) -> usize {
+    /// Skips to a round whose first server is favoured and has a long limit.
+    fn skip_to_long_attempt(&mut self) {
         let servers = self.rotation.len();
         // No dial is in progress, so all of `dials_since_stable` have finished.
         let next_round = self.dials_since_stable as usize / servers;
-        let first_server_favoured_from = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+        // The first server's turn comes again when each server has had one cycle.
+        let turn_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         // The longest limit would hold up the other servers, if there are any.
-        let round_in_cycle = if servers == 1 { LONGEST_ROUND } else { DOUBLE_ROUND };
-        first_server_favoured_from + round_in_cycle
-    }
-
-    /// Makes the next dial the first of `round`. Rounds are derived from the number of dials, so
-    /// this counts the skipped dials as made. The back-off grows with that number too.
-    fn skip_to_round(&mut self, round: usize) {
-        let dials = round.saturating_mul(self.rotation.len());
+        let round = turn_start + if servers == 1 { LONGEST_ROUND } else { DOUBLE_ROUND };
+        // The round and the back-off derive from the dial count, so count the skipped dials.
+        let dials = round.saturating_mul(servers);
         self.dials_since_stable = u32::try_from(dials).unwrap_or(self.dials_since_stable);
     }
 
