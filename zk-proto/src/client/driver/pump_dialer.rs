@@ -41,11 +41,12 @@ impl<N: Network> PumpDialer<N> {
         now: Instant,
         prepare: impl FnMut(LinkId, &Server, N::Stream) -> io::Result<S>,
     ) -> Next {
-        let next = pump.turn_reporting_input(machine, now, |link| self.mark_address_answered(link));
+        let on_input = |id| self.mark_address_answered(id);
+        let next = pump.turn_reporting_input(machine, now, on_input);
         // Store `now`, and the time limit of a `Next::Dial`, where the dial futures read them.
         self.connections.dialer.clock.begin_turn(now, &next);
 
-        // Start no connection while the pump has work, because it must close the old stream first.
+        // A pump with work may still have to close the stream that a new connection replaces.
         let may_start = !matches!(next, Next::Work);
         let wants_turn = may_start && self.start_wanted_connections(machine, now);
         let has_refused = self.refuse_plain_text(machine, now);
@@ -64,6 +65,7 @@ impl<N: Network> PumpDialer<N> {
             // The loop never sees `Dial`: `start_wanted_connections` has handled it.
             Next::Wait { .. } | Next::Work | Next::Dial { .. } => Next::Work,
             Next::End(end) => {
+                // Drop all pending lookups and dials.
                 self.connections = Connections::new(self.connections.dialer.clone());
                 Next::End(end)
             }
@@ -72,7 +74,8 @@ impl<N: Network> PumpDialer<N> {
 
     /// Starts the connections that the machine wants. Returns whether the loop needs another turn.
     fn start_wanted_connections(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        let Ok(has_started) = self.connections.reconcile(machine, now, |_machine| {}) else {
+        let on_new_link = |_: &mut _| {};
+        let Ok(has_started) = self.connections.reconcile(machine, now, on_new_link) else {
             // The session has ended, which the next turn reports.
             return true;
         };

@@ -27,13 +27,15 @@ impl Default for ReadBufferSizer {
 }
 
 impl ReadBufferSizer {
+    /// The smallest target, unless idle.
     const MIN_ROOM: usize = 1024;
     const MAX_ROOM: usize = 256 * 1024;
     const GROWTH_FACTOR: usize = 4;
     const SMALL_READS_TO_SHRINK: u32 = 16;
-    /// Room for the replies to a few heartbeats, of 20 bytes each: all that an idle session
-    /// receives.
+    /// An idle session receives only heartbeat replies, of 20 bytes each.
     const IDLE_ROOM: usize = 64;
+    /// A shorter read may be just one heartbeat reply.
+    const MIN_BUSY_READ: usize = 32;
 
     /// Makes room at the end of `input`. Returns how much there is.
     #[inline]
@@ -59,9 +61,7 @@ impl ReadBufferSizer {
     /// Adapts the target after a read of `count` bytes into `room` bytes of capacity.
     #[inline]
     pub(super) fn record_read(&mut self, count: usize, room: usize) {
-        // The limit of 32 bytes admits one heartbeat reply (20 bytes), but not two.
-        let may_be_heartbeat = count < Self::IDLE_ROOM / 2;
-        if !may_be_heartbeat {
+        if count >= Self::MIN_BUSY_READ {
             self.is_quiet = false;
         }
         if count >= room {

@@ -100,7 +100,7 @@ impl StatusPublisher {
             // may have seen `InDoubt` even if this task has never published it.
             let has_reconnected = shared.node_seen_on_connection != connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
-            // A leader has survived a lapse, so `detect_lapse` must not report that one again.
+            // The session was confirmed alive after the lapse, which `detect_lapse` must now skip.
             if shared.status == PRESUMED_LOST {
                 shared.ignore_lapses_before = session_confirmed_at;
             }
@@ -175,9 +175,8 @@ impl StatusPublisher {
         is_final(status, self.after_presumed_loss)
     }
 
-    /// Records that the program may have seen `InDoubt` or `Lost(Presumed)`, even if the guard is
-    /// held again by now. The program may react by acquiring again without dropping the guard,
-    /// whose node may still exist. After a long wait, that acquire [warns](super::own_blocker).
+    /// Enables a [deadlock warning](super::own_blocker). A program that has seen `InDoubt` or
+    /// `Lost(Presumed)` may run `guard = lock.acquire().await?`, and wait behind its old guard.
     fn record_doubt(&self) {
         let is_first_doubt = self.shared.with(|shared| {
             let is_first = !shared.was_ever_in_doubt;

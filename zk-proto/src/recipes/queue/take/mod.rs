@@ -4,6 +4,8 @@
 //! * For a short queue, each take [reads the child list](uncached).
 //! * For a long queue, that would be too expensive. The client [caches](cached)
 //!   the child list from one take to the next.
+//!
+//! [`WaitLimit::timeout`] returns `None` if the time is up, and fails only if the driver is gone.
 
 mod cached;
 mod delete;
@@ -31,7 +33,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The result of trying the entries of one list, without waiting for new ones.
 enum Search<W> {
     Taken(Taken),
-    /// Other consumers were faster, or the session of the list has ended.
+    /// Other consumers were faster, or the session has ended.
     ListAgain,
     /// The queue is empty, or no entry is due yet. `W` says what to wait for.
     NoneDue(W),
@@ -71,16 +73,13 @@ impl Store {
                     Some(Ok(guard)) => Some(guard),
                     Some(Err(error)) if may_skip_lock(&error) => None,
                     Some(Err(error)) => return Err(error),
-                    // Timed out.
                     None => return Ok(None),
                 },
                 None => None,
             };
             loop {
-                let has_cached_list = match wait_limit.timeout(self.prepare_cached_list()).await? {
-                    Some(result) => result?,
-                    None => return Ok(None),
-                };
+                let Some(prepared) = wait_limit.timeout(self.prepare_cached_list()).await? else { return Ok(None) };
+                let has_cached_list = prepared?;
                 let next = if has_cached_list {
                     self.take_or_wait_cached(options, &mut wait_limit).await?
                 } else {
@@ -134,9 +133,8 @@ impl Store {
             None => WaitLimit::unlimited(),
         };
         match caller_limit.timeout(due_limit.timeout(changed)).await? {
-            // List again, whether the queue has changed or `due_limit` has passed. The listing also
-            // detects the end of the session.
-            Some(Ok(_)) => Ok(NextStep::Retry),
+            // The retry lists the queue again, which also detects the end of the session.
+            Some(Ok(_changed_or_due)) => Ok(NextStep::Retry),
             Some(Err(driver_gone)) => Err(driver_gone),
             None => Ok(NextStep::ReturnNothing),
         }

@@ -52,8 +52,7 @@
 //! If the tracker must outlive a dropped future, or must cover the writes of several calls, store
 //! the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
-//! Only this module asks the session about late writes. [`late_nodes`](super::late_nodes) deletes
-//! the nodes that they create.
+//! Only this module asks the session about late writes.
 
 mod background;
 pub(crate) mod conditional;
@@ -188,11 +187,10 @@ impl LateWriteTracker {
         Self { began: client.write_mark() }
     }
 
-    /// Returns whether a lost write, whose resend has failed, was certainly not applied.
+    /// Returns whether the caller's earlier finding, that a lost write was not applied, is final.
     ///
-    /// After a stall, the write may still land, or may have landed and made the resend fail. Then
-    /// `is_ruled_out` decides. It has to read the nodes, and show two things: the write was not
-    /// applied so far, and the server would reject a late copy.
+    /// A late write may have landed since, or may still land. So after a stall, `is_ruled_out` must
+    /// read the nodes, and show that the write was not applied so far and can no longer succeed.
     pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> bool
     where
         F: Future<Output = bool>,
@@ -200,7 +198,7 @@ impl LateWriteTracker {
         !self.may_be_late(client) || is_ruled_out().await
     }
 
-    /// Drops a safeguard against a late write, such as a watch, unless the write may be late.
+    /// Drops what the caller keeps only to handle a late copy, unless the write may be late.
     pub(crate) fn clear_unless_may_be_late<T>(self, client: &Client, safeguard: &mut Option<T>) {
         if !self.may_be_late(client) {
             *safeguard = None;

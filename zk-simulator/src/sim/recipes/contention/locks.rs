@@ -7,6 +7,9 @@
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
+//!
+//! `await_attempt` and `call_and_count` await a call, and fail the run if it hangs, or returns an
+//! error that no fault explains. They take the paths that the call uses, to look for such faults.
 
 use std::time::Duration;
 
@@ -104,7 +107,7 @@ impl Worker<Locks> {
             }
         };
         let call = inspect_polls(call, || polls += 1);
-        // `None` means busy, timed out, cancelled or failed.
+        // `await_attempt` does the cancelling. `None` means busy, timed out, cancelled or failed.
         let Some(guard) = self.await_attempt(&[lock_path], attempt, stays_in_session, call).await else {
             return;
         };
@@ -142,7 +145,7 @@ impl Worker<Locks> {
     /// it is second in the queue. If the holder releases soon after, the waiter does not check
     /// again. It must then learn from its watch that its node was deleted.
     async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
-        // Holds the lock for one round trip, in which the next waiter can make that read.
+        // Holds the lock for one round trip, in which the next waiter can check its node.
         _ = self.client.sync(lock_path).await;
         // The next waiter has the oldest node apart from the holder's.
         let next = self.oracle(|oracle| {

@@ -4,8 +4,9 @@
 //! update their counters and timers as if the skipped ones had been sent.
 //!
 //! The session cannot expire meanwhile, so heartbeats must resume before a client is disconnected.
-//! That also concerns `explore`, which reruns a test with a fault at each request, and at the first
-//! heartbeat after a request. It injects these faults through the connection's `Tap`.
+//!
+//! `explore` reruns a test with a fault at each request, and at the first heartbeat after a
+//! request. A `Tap` on the connection watches the traffic, and injects these faults.
 
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ impl ClusterState {
     }
 
     /// Stops skipping a client's heartbeats, and accounts for the skipped ones in client and
-    /// server.
+    /// server. The client is running or closing its connection, so it needs no wake-up.
     pub(in crate::tokio::cluster) fn resume_heartbeats(&mut self, client_number: usize) {
         let Some(client) = self.clients.get_mut(&client_number).filter(|client| client.is_skipping_heartbeats) else {
             return;
@@ -80,7 +81,8 @@ impl ClusterState {
         }
     }
 
-    /// Resumes heartbeats on a connection with a `Tap`, whose fault may have to expire the session.
+    /// Called before the server's output is sent. A `Tap` may react to that output with a fault
+    /// that should expire the session, which is impossible while heartbeats are skipped.
     pub(super) fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
         let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
         let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };

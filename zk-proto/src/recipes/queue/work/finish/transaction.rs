@@ -52,11 +52,11 @@ impl ClaimedItem<'_> {
     /// When the session has ended, and `NoAuth` if the server hides the old ACL or a part of it.
     pub(super) async fn prepare_new_entry(&self, disposition: Disposition<'_>) -> Result<Option<NewEntry>, Error> {
         let Self { store, claim, item, .. } = *self;
-        let guid = Guid::new(&store.client, claim.session()).dashed();
+        let uuid = Guid::new(&store.client, claim.session()).dashed();
         match disposition {
             Disposition::Move { to } => {
                 // The label is the item's priority, due time or id.
-                let prefix = child(to, &store.name_format.prefix(item.label(), &guid));
+                let prefix = child(to, &store.name_format.prefix(item.label(), &uuid));
                 let acl = match &store.acl {
                     Some(queue_acl) => Some(queue_acl.clone()),
                     None => self.inherited_acl(&prefix).await?,
@@ -116,7 +116,7 @@ impl ClaimedItem<'_> {
         !self.counts_claims && !self.store.name_format.has_uuid()
     }
 
-    /// Reports a moved entry's new name to `offer_history`, which detects repeated items by name.
+    /// Records a moved entry's new name, so that the worker notices if it gets the item again.
     fn remember_move(&self, results: &[OpResult]) {
         if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results {
             self.offer_history.rename_entry(self.item.path(), new_path);
@@ -127,10 +127,11 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
+        // `fenced` begins with a check of the claim, or one that always fails if the claim's status
+        // is `Lost`. Build it first, so that the `match` sees any such loss too.
         let fenced = claim.fenced_multi();
-        // Read the status second, so that it shows any loss that `fenced_multi` has seen.
         match claim.status() {
-            // `fenced` checks that the claim exists. After a loss, its check always fails.
+            // The claim is either checked, or certainly lost, so that the transaction must fail.
             LockStatus::Held | LockStatus::InDoubt { .. } | LockStatus::Lost(Loss::SessionOver | Loss::Removed) => {
                 Ok(Some(fenced))
             }
