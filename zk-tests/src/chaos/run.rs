@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::sync::mpsc;
-use std::thread;
+use std::sync::{MutexGuard, mpsc};
+use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use zk_testing::ensemble::Ensemble;
@@ -51,7 +51,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
 
     // Check the history even if `outcome` is an error, because a violation may have caused it.
-    let mut history = testbed.collector.history();
+    let mut history: MutexGuard<'_, History> = testbed.collector.history();
     // In these periods, a deposed leader may still have answered.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
@@ -105,12 +105,53 @@ fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets the clients work under faults until the time is up, and then finish.
+/// The thread that starts the client processes, and injects client faults.
 ///
-/// 1. The thread `process_owner` starts the client processes.
-/// 2. It injects client faults, while the thread `server_faults` injects server faults.
-/// 3. The calling thread ends the schedule, waits until both stop injecting, and calls [`finish`].
-/// 4. Only then does `process_owner` exit, because that sends its processes a parent-death signal.
+/// Where the system supports it, a client process dies with the thread that has started it. So this
+/// thread stays alive after its last fault, until `stop` is called.
+struct ProcessOwner<'scope> {
+    thread: ScopedJoinHandle<'scope, io::Result<()>>,
+    faults_ended: mpsc::Receiver<()>,
+    /// Dropping this lets the thread exit.
+    keep_alive: mpsc::Sender<()>,
+}
+
+impl<'scope> ProcessOwner<'scope> {
+    /// Spawns the thread. It signals `startup_ended` when all processes run, or one fails to start.
+    fn spawn(
+        scope: &'scope Scope<'scope, '_>,
+        plan: &'scope Plan,
+        testbed: &'scope Testbed,
+        schedule: &'scope FaultSchedule,
+        startup_ended: mpsc::Sender<()>,
+    ) -> Self {
+        let (faults_ended_sender, faults_ended) = mpsc::channel();
+        let (keep_alive, keep_alive_dropped) = mpsc::channel::<()>();
+        let thread = scope.spawn(move || {
+            let started = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
+            _ = startup_ended.send(());
+            let outcome = started.and_then(|()| inject_client_faults(plan, testbed, schedule));
+            if outcome.is_err() {
+                schedule.mark_failed();
+            }
+            _ = faults_ended_sender.send(());
+            _ = keep_alive_dropped.recv();
+            outcome
+        });
+        Self { thread, faults_ended, keep_alive }
+    }
+
+    fn wait_until_faults_end(&self) {
+        _ = self.faults_ended.recv();
+    }
+
+    fn stop(self) -> io::Result<()> {
+        drop(self.keep_alive);
+        self.thread.join().expect("the process owner does not panic")
+    }
+}
+
+/// Lets the clients work under client and server faults until the time is up, and then finish.
 fn run_clients(
     plan: &Plan,
     testbed: &Testbed,
@@ -119,23 +160,10 @@ fn run_clients(
     violations: &mut Vec<Violation>,
 ) -> io::Result<()> {
     thread::scope(|scope| {
-        let (started_sender, started_receiver) = mpsc::channel();
-        let (faults_ended_sender, faults_ended_receiver) = mpsc::channel();
-        let (done_sender, done_receiver) = mpsc::channel::<()>();
-        let process_owner = scope.spawn(move || {
-            let started = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
-            _ = started_sender.send(());
-            let outcome = started.and_then(|()| inject_client_faults(plan, testbed, schedule));
-            if outcome.is_err() {
-                schedule.mark_failed();
-            }
-            _ = faults_ended_sender.send(());
-            // Blocks until `done_sender` is dropped.
-            _ = done_receiver.recv();
-            outcome
-        });
+        let (startup_ended_sender, startup_ended) = mpsc::channel();
+        let process_owner = ProcessOwner::spawn(scope, plan, testbed, schedule, startup_ended_sender);
         let server_faults = scope.spawn(move || {
-            _ = started_receiver.recv();
+            _ = startup_ended.recv();
             if !plan.has_server_faults {
                 return Ok(());
             }
@@ -145,11 +173,10 @@ fn run_clients(
         violations.extend(wait_for_end_of_run(plan, testbed, schedule));
         schedule.end();
         let server_outcome = server_faults.join().expect("the server fault thread does not panic");
-        _ = faults_ended_receiver.recv();
+        process_owner.wait_until_faults_end();
 
         let finished = server_outcome.and_then(|()| finish(plan, testbed, admin, violations));
-        drop(done_sender);
-        let client_outcome = process_owner.join().expect("the process owner does not panic");
+        let client_outcome = process_owner.stop();
         client_outcome.and(finished)
     })
 }
@@ -186,17 +213,17 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
     run_final_phases(testbed, violations);
-    // Ephemeral nodes of killed processes stay until their sessions expire. That takes one session
-    // timeout; the rest is a generous margin.
-    let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
-    let mut final_state = admin.read_final_state(timeout)?;
+    // Both `admin` calls wait for ephemeral nodes to be deleted. Those of a killed process stay
+    // until its sessions expire. That takes one session timeout; the rest is a generous margin.
+    let expiry_timeout = plan.session_timeout * 2 + Duration::from_secs(20);
+    let mut final_state = admin.read_final_state(expiry_timeout)?;
     testbed.collector.send_command(EXIT);
     for adapter in testbed.wait_for_exit_or_kill() {
         violations.push(Violation::new("liveness", format!("the process on {adapter} does not end"), []));
     }
-    final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + timeout)?;
-    // `history()` returns a mutex guard, so this changes the collector's own history.
-    testbed.collector.history().final_state = Some(final_state);
+    final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + expiry_timeout)?;
+    let mut history: MutexGuard<'_, History> = testbed.collector.history();
+    history.final_state = Some(final_state);
     Ok(())
 }
 
@@ -220,7 +247,7 @@ fn run_final_phases(testbed: &Testbed, violations: &mut Vec<Violation>) {
 /// Returns the operations that a client process has begun since its last start, and not finished.
 fn hanging_ops(history: &History, process_index: usize) -> impl Iterator<Item = &Op> {
     // The history numbers processes from 1.
-    let process = u32::try_from(process_index + 1).unwrap_or(0);
+    let process = u32::try_from(process_index + 1).expect("there is only one process for each runtime");
     let incarnation = latest_incarnation(&history.ops, process);
     history
         .ops

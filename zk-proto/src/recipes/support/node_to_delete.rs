@@ -89,18 +89,18 @@ impl NodeToDelete {
                 let created = reservation.created();
                 let tracker = LateWriteTracker::begin(client);
                 *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), tracker };
-                // Continue as in the `ByZxid` arm.
+                // As in the `ByZxid` arm, check the owner and the zxid before each delete.
                 let is_there = wait_until_deletable(client, session, &path, created, tracker).await?;
                 Ok(is_there.then_some(path))
             }
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // If another task holds the reservation, a retry searches by the token again.
+                // The token proves that this is the right node, even if another task has reserved
+                // it. In that case, a retry searches by the token again.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }
-                // The token has just identified the node, so delete it at once.
                 Ok(Some(path))
             }
         }

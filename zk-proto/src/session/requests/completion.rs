@@ -39,6 +39,7 @@ impl<T, W: Clone> Session<T, W> {
         // A frame that was kept for a resend has counted towards the queue's size until now.
         self.send_queue.release_kept_frame(&entry);
         if entry.has_timeout {
+            // Restarts the timeouts of requests that do not count their time in the queue.
             self.deadlines.note_reply(self.now);
             self.release_deadline(entry.has_timeout);
         }
@@ -50,7 +51,10 @@ impl<T, W: Clone> Session<T, W> {
             self.update_reply_stats(&entry, header.err, &body, sent);
             let is_get_data_or_children = bundle::fits_multi_read(entry.op);
             if is_get_data_or_children {
-                self.check_result_size(&entry, header.err, &body);
+                // These reads change no ephemeral node, but may have a declared maximum size.
+                if header.err == ErrorCode::Ok {
+                    self.check_promised_size(entry.op, entry.promised_size, body.len());
+                }
             } else {
                 self.track_ephemerals(&entry, header, &body);
             }
@@ -102,14 +106,6 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Compares a result's size with the maximum that the caller has declared, if any.
-    #[inline(always)]
-    fn check_result_size(&mut self, entry: &Entry<T>, error: ErrorCode, body: &Bytes) {
-        if error == ErrorCode::Ok {
-            self.check_promised_size(entry.op, entry.promised_size, body.len());
-        }
-    }
-
     /// Notes the ephemeral nodes that a request has created or deleted.
     #[inline(always)]
     fn track_ephemerals(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
@@ -151,8 +147,8 @@ impl<T, W: Clone> Session<T, W> {
             // An `exists` of a *tracker*, which detects changes of one node's children.
             Internal::TrackerStat(tracker) => self.handle_tracker_stat(tracker, error, Decoder::new(body))?,
 
-            // The arms below must not take this for their request's error. It ends the session,
-            // in `end_if_sasl_required`.
+            // `end_if_sasl_required` will end the session. The arms below would misread this error,
+            // for example as a refusal of watches.
             _ if error == ErrorCode::SessionClosedRequireSaslAuth => {}
 
             Internal::SetWatches { persistent: true } if error == ErrorCode::Unimplemented => {

@@ -75,9 +75,10 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// all its steps. In names, clients are numbered in the order in which they start:
 ///
 /// * `c1r3-lost`: the reply to request 3 of client 1 is lost. In place of `r`, `e` counts watch
-///   events and `i` idle periods.
+///   events, and `i` idle periods, in which the client sends only heartbeats.
 /// * `c1r3-isolated-after`: the fault begins after the request was applied, instead of before.
-/// * `c1r3-lagging-after`: a lagging server answers, which lacks only the newest change.
+/// * `c1r3-lagging`: a server that lacks recent changes answers. With `-after`, it lacks only the
+///   newest change.
 /// * `c1s1-outage`: an outage before the first session of client 1.
 /// * `none`: the run without faults.
 ///
@@ -307,14 +308,19 @@ impl Explorer {
         };
         warn_if_nested_result::<F::Output>();
         panics::install_hook();
+        let (stall_limit, fault_point_limit) = match self.time_limit {
+            None => (STALL_LIMIT, FAULT_POINT_LIMIT),
+            // Each fault point is a step, so this leaves only the limit on steps.
+            Some(_) => (LONG_STALL_LIMIT, STEP_LIMIT),
+        };
         let mut exploration = Exploration {
             options: self,
             test: &mut |cluster| {
                 let running = test(cluster);
                 Box::pin(async move { running.await.failure().map_or(Ok(()), Err) })
             },
-            watchdog: Watchdog::start(if self.time_limit.is_some() { LONG_STALL_LIMIT } else { STALL_LIMIT }),
-            fault_point_limit: if self.time_limit.is_some() { STEP_LIMIT } else { FAULT_POINT_LIMIT },
+            watchdog: Watchdog::start(stall_limit),
+            fault_point_limit,
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
             planned_runs: 1,
             summary: Summary::default(),
@@ -356,6 +362,8 @@ enum Panics {
     OnlyRecord,
 }
 
+/// The state of one exploration. Each run with faults extends a [`Baseline`], a run that has
+/// passed, by one of its `next_faults`. It must match that baseline up to the added fault.
 struct Exploration<'a, 'f> {
     options: &'a Explorer,
     test: &'a mut Test<'a, 'f>,
@@ -371,8 +379,8 @@ impl Exploration<'_, '_> {
     fn run_only(&mut self, plan: FaultPlan) -> Result<(), Failure> {
         let run = self.perform(plan, Panics::Print);
         let report = Report { run: &run, number: 1, planned_runs: 1, shows_all_steps: true };
-        if let Some(cause) = &run.cause {
-            return Err(report.failed(cause, None));
+        if let Some(failure_cause) = &run.cause {
+            return Err(report.failed(failure_cause, None));
         }
         if let Some(missed) = run.unreached_fault() {
             return Err(report.missed(missed));
@@ -447,8 +455,7 @@ impl Exploration<'_, '_> {
         sample
     }
 
-    /// Turns a run that has passed into a `Baseline`, whose `next_faults` are the enabled faults
-    /// that can be added. A run with an added fault must match the baseline up to that fault.
+    /// Turns a run that has passed into a baseline, to which only enabled faults can be added.
     fn baseline(&self, run: Run) -> Baseline {
         Baseline::new(run, |injection: &Injection| !self.options.without.contains(&injection.fault))
     }
@@ -459,8 +466,8 @@ impl Exploration<'_, '_> {
         let difference = baseline.and_then(|baseline| baseline.difference(&run));
         let report =
             Report { run: &run, number: self.summary.runs, planned_runs: self.planned_runs, shows_all_steps: false };
-        if let Some(cause) = &run.cause {
-            return Err(report.failed(cause, difference.as_ref()));
+        if let Some(failure_cause) = &run.cause {
+            return Err(report.failed(failure_cause, difference.as_ref()));
         }
         if let Some(difference) = &difference {
             if !self.options.allows_differences {
@@ -473,8 +480,9 @@ impl Exploration<'_, '_> {
 
     fn perform(&mut self, plan: FaultPlan, panics: Panics) -> Run {
         let prints_panics = panics == Panics::Print;
-        let has_outages = !self.options.without.contains(&Fault::Outage);
-        let recording = Recording::new(plan, has_outages, self.fault_point_limit, prints_panics);
+        // Outages need an extra fault point: each client's first connect request.
+        let explores_outages = !self.options.without.contains(&Fault::Outage);
+        let recording = Recording::new(plan, explores_outages, self.fault_point_limit, prints_panics);
         self.watchdog.watch(&recording);
         self.summary.runs += 1;
         Run::perform(self.test, &recording, self.time_limit)
