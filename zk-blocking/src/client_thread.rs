@@ -3,7 +3,8 @@
 //!
 //! The event loop is behind a mutex. The thread that holds it is the loop's *owner*, and drives the
 //! client. By default that is the background thread, so heartbeats and watches never depend on the
-//! program.
+//! program. The owner alternates between a *turn*, in which the driver does its pending work, and
+//! sleeping in mio's poll.
 //!
 //! Going through the background thread takes two thread switches, which cost several times as much
 //! as a request. So a caller that waits for the only outstanding reply takes over the loop: it
@@ -51,8 +52,8 @@ const SOCKET_TOKENS: std::ops::Range<usize> = 1..2;
 /// How long the background thread waits before it takes over from a caller.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
 
-/// Limits the consecutive calls of [`MioDriver::turn`], each of which runs the driver once. At the
-/// limit, the owner polls for events, or releases the loop and leaves the rest to the next owner.
+/// Limits consecutive turns, so that the owner of a busy driver still polls for events, and checks
+/// whether to release the loop.
 const TURNS_PER_POLL: u32 = 8;
 
 /// After sleeping this many times in a row without an interruption, a caller sleeps in a
@@ -65,7 +66,7 @@ const SLEEPS_BEFORE_BLOCKING_READ: u32 = 64;
 /// | from | to | when |
 /// |---|---|---|
 /// | any | `AWAKE` | the owner begins a turn of the driver |
-/// | `AWAKE` | `ASLEEP` | the turn ends |
+/// | `AWAKE`, `NOTIFIED` | `ASLEEP` | the turn ends |
 /// | `ASLEEP` | `NO_OWNER` | the owner is about to release the mutex |
 /// | `AWAKE` | `NOTIFIED` | `notify` is called; the owner sees that when the turn ends |
 /// | `ASLEEP` | `NOTIFIED` | `notify` wakes the owner's poll |
@@ -97,6 +98,7 @@ pub(crate) struct ClientThread {
     /// Counts callers' sleeps in the poll, for [`SLEEPS_BEFORE_BLOCKING_READ`]. Reset when another
     /// thread wakes the poll, and when a blocking read returns nothing.
     undisturbed_sleeps: AtomicU32,
+    /// Counts the requests that were sent and are not answered yet.
     outstanding_replies: Box<dyn Fn() -> usize + Send + Sync>,
     poll_waker: mio::Waker,
     background: OnceLock<Thread>,
@@ -130,6 +132,7 @@ impl Owner {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
     Idle,
+    /// The driver needs another turn, but has used up its [`TURNS_PER_POLL`].
     MoreToDo,
     ClientEnded,
 }
@@ -184,8 +187,8 @@ impl ClientThread {
         }
     }
 
-    /// Lets a caller drive the client until `is_done` returns true, or its reply is no longer the
-    /// only outstanding one.
+    /// Lets a caller drive the client while it waits for the only outstanding reply. `is_done`
+    /// returns true once the caller's future has been woken, or `deadline` has passed.
     ///
     /// If another thread owns the loop, the caller takes over only if its request seems to be the
     /// only one.
@@ -196,20 +199,21 @@ impl ClientThread {
         if !should_drive {
             return;
         }
-        let should_stop = || is_done() || (self.outstanding_replies)() != 1;
+        // `should_stop` is first called after a turn, so the driver has seen the queued request.
+        let expects_single_reply = || (self.outstanding_replies)() == 1;
+        let should_stop = || is_done() || !expects_single_reply();
         let mut event_loop = self.take_over();
         self.run_loop_until(&mut event_loop, Owner::Caller { deadline }, should_stop);
         // Renew the reservation from `take_over`, which the background thread may have cleared.
         self.is_reserved_for_callers.store(true, SeqCst);
         drop(event_loop);
 
-        // If work remains, the background thread takes over at once. Otherwise it only has to
-        // resume its periodic check, and takes over after `TAKEOVER_DELAY`.
         let was_parked = self.is_background_parked.swap(false, SeqCst);
-        let has_remaining_work = !is_done() || (self.outstanding_replies)() > 0;
-        if has_remaining_work {
+        let is_caller_still_waiting = !is_done();
+        if is_caller_still_waiting || (self.outstanding_replies)() > 0 {
             self.hand_over_to_background();
         } else if was_parked {
+            // The background thread resumes its checks, and takes over when the reservation ends.
             self.unpark_background();
         }
     }
@@ -268,6 +272,9 @@ impl ClientThread {
 
     /// Runs the driver, and sleeps until there is more to do. Returns when `should_stop` returns
     /// true, another caller wants the loop, or the client has ended.
+    ///
+    /// This may return although the driver has more to do. That work is not lost, because the next
+    /// owner begins with a turn. If no caller takes the loop, the background thread does.
     fn run_loop_until(&self, event_loop: &mut Option<EventLoop>, owner: Owner, should_stop: impl Fn() -> bool) {
         while let Some(running) = event_loop {
             let progress = self.run_driver(&mut running.driver);

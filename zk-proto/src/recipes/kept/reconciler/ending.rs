@@ -1,10 +1,10 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it.
 //!
 //! The [`Reconciler`] is the task that has kept the node so far. It may be in the middle of a
-//! *step*, such as a create. Its [`Location`] says what to delete, here for a sequential node:
+//! *step*, such as a create. Its [`Location`] says what to delete:
 //!
-//! * `Known`: the node at the full path, `/workers/w-0000000007`.
-//! * `InDoubt`: the create is unanswered, so only the prefix `/workers/w-` is known.
+//! * `Known`: the node at the full path. A non-sequential node is always `Known`.
+//! * `InDoubt`: a sequential create is unanswered, so only the name prefix is known.
 //! * `NotCreated`: nothing.
 //!
 //! Even if there is no node now, a stalled server may still apply a create whose reply was lost.
@@ -48,7 +48,8 @@ impl Reconciler {
     /// Returns whether the server refused the last step, and there is no node to delete. That is
     /// certain only for an ephemeral node, because a persistent one may predate this session.
     fn is_refused_without_node(&self) -> bool {
-        self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.node.is_seen_or_maybe_written
+        let may_exist_in_session = self.node.is_seen_or_maybe_written;
+        self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !may_exist_in_session
     }
 
     /// Waits for the running step, if any: the create, or a search for its node after a lost reply.
@@ -57,7 +58,8 @@ impl Reconciler {
         let Phase::Stepping(running) = &mut self.phase else { return };
         match running.await.effect {
             Effect::SequentialCreated { path, .. } => self.location = Location::Known(path.into()),
-            Effect::Failed { step: kind, .. } => self.location.handle_failure(kind),
+            // `NotCreated` after a failed create, still `InDoubt` after a failed search.
+            Effect::Failed { step, .. } => self.location.handle_failure(step),
             // These cannot occur while the path is unknown.
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }
@@ -76,7 +78,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // Without a known path, a late create can have any sequence number.
+        // Without a known path, any sequence number matches, and no node is spared.
         let naming = if self.location.is_known() { Naming::Fixed } else { Naming::Sequential { kept_path: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -7,6 +7,12 @@
 //! The recursive mode has no `NodeChildrenChanged` events, so the session derives them. When the
 //! server sends `NodeCreated /a/b`, "node" gets `NodeChildrenChanged /a`.
 //!
+//! A recursive watch gets no events for children that the session may not read. To notice those,
+//! the session also sets a one-shot child watch on `/a`. That watch misses changes between firing
+//! and being set again. So before setting it, the session reads the `cversion` of `/a` with
+//! `exists`. If `cversion` counts more changes than the session has reported, "node" gets another
+//! `NodeChildrenChanged`.
+//!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Requests
 //! are tagged with characters and watches with strings. `take_events` returns `<tag>: <outcome>`.
 //! `pair.watch` only submits a watch request, while `set_watch` also answers it. `take_ops` returns
@@ -49,8 +55,6 @@ fn before_3_9_a_persistent_watch_reports_its_children_during_and_after_a_recursi
     let tree = pair.watch(&recursive("/a"), '2', "tree");
     answer_expecting_recursive_mode_last(&mut pair);
     assert_both_watches_report_children(&mut pair);
-    // A child that the session may not read causes no events in recursive mode. To notice it, the
-    // session reads the `cversion` of `/a`.
     assert_eq!(pair.take_ops(), [OpCode::Exists], "the session checks for unreadable children");
 
     // The server has one recursive watch for both "tree" and "node". So the session must remove
@@ -81,7 +85,8 @@ fn a_second_persistent_watch_keeps_the_recursive_mode() {
     // persistent request for "second" would switch the path to the other mode.
     let modes = [first, second].map(|request| request.record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
-    // The recursive mode has no `NodeChildrenChanged`, so "once" needs its own server-side watch.
+    // Beside a plain persistent watch, the session would omit the watch flag of "once", and fire it
+    // from that watch's events. But in recursive mode, the server sends no `NodeChildrenChanged`.
     assert!(once.record::<GetChildrenRequest>().watch, "the child watch must be set on the server");
 }
 
@@ -122,12 +127,6 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     assert_eq!(pair.take_events(), ["tree: NodeCreated /a/b", "node: NodeChildrenChanged /a"]);
 }
 
-/// A recursive watch gets no events for children that the session may not read. To notice those,
-/// the session also sets a one-shot child watch on `/a`.
-///
-/// That watch misses changes between firing and being set again. So before setting it, the session
-/// reads the `cversion` of `/a` with `exists`. If `cversion` counts more changes than the session
-/// has reported, "node" gets another `NodeChildrenChanged`.
 #[test]
 fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_children_too() {
     let persistent_first = [(persistent("/a"), "node"), (recursive("/a"), "tree")];
