@@ -2,7 +2,8 @@
 //!
 //! A [`Machine`], the sans-IO state machine, wants at most two connections: the *link*, on which
 //! the session runs, and a short-lived *probe*, which sends a four-letter word to a server. A
-//! *service* is a DNS name whose SRV records list the servers.
+//! *service* is a DNS name whose SRV records list the servers. A link to a service only looks
+//! them up; the machine then wants a link to one of them.
 
 use core::task::{Context, Poll};
 
@@ -171,8 +172,7 @@ impl<D: Dialer> Connections<D> {
         }
     }
 
-    /// Passes the servers of a service to the machine when they were looked up, and looks them up
-    /// again from time to time. Returns whether there is more to do.
+    /// Starts an SRV lookup if one is due. Returns whether a lookup has ended.
     fn poll_service(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> bool {
         let Some(service) = &mut self.service else { return false };
         if service.next_lookup_at().is_some_and(|due| due <= now) {
@@ -221,9 +221,9 @@ impl<D: Dialer> Connections<D> {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
                 Ok(Resolved { mut addresses, error }) => {
+                    // Each attempt starts at the next address.
                     rotate_for_attempt(&mut addresses, server);
-                    // A probe looks for a server that has come back, so it does not avoid silent
-                    // addresses.
+                    // A probe looks for a server that has come back, even at a silent address.
                     if Some(connection.id) != probe_id {
                         self.silent_addresses.sort(&mut addresses, now);
                     }

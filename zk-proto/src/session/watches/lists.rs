@@ -55,15 +55,15 @@ pub(super) fn persistent_kinds(lists: ListSet) -> KindSet {
 /// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of `kind`:
 /// supply its events, so that it needs no entry of its own on the server.
 ///
-/// Before 3.9, a path cannot have both a persistent and a recursive watch (ZOOKEEPER-4466).
+/// Before 3.9, a recursive watch replaces a persistent one (ZOOKEEPER-4466). It does not report
+/// changes to children that the session may not read.
 pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let persistent = kinds.contains(WatchKind::Persistent);
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
-        // A recursive watch misses unreadable children, and may have replaced the persistent one.
         WatchKind::Child => persistent && !recursive,
-        // The server may be unable to keep both. `child_tracking` covers unreadable children.
+        // For this kind, the session adds the missing child events (`child_tracking`).
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }

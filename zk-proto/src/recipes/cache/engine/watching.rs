@@ -5,6 +5,7 @@
 //! events, so it is followed by a resync, which checks every node against the server.
 //!
 //! The engine is the cache's background task, and `mirror` is its in-memory copy of the nodes.
+//! `shared.change` wakes the cache's readers after a visible change; `shared.with` never does.
 
 use core::time::Duration;
 
@@ -109,8 +110,7 @@ impl Engine {
                     self.shared.with(|state| state.mirror.queue_read(path, ReadKind::Node));
                 }
                 WatchedEventKind::NodeDeleted => self.shared.with(|state| state.mirror.queue_deletion(path)),
-                // A recursive watch never reports `NodeChildrenChanged`, and `Unsupported` arrives
-                // as `Input::WatchEnded`.
+                // A recursive watch never reports `NodeChildrenChanged`, and `Unsupported` ends it.
                 WatchedEventKind::NodeChildrenChanged | WatchedEventKind::Unsupported => {}
             }
         }
@@ -130,7 +130,6 @@ impl Engine {
         let root = &*self.root;
         events.retain(|event| &*event.path == root || crate::path::parent(&event.path) == Some(root));
         let discarded = received - events.len();
-        // `noise` keeps the counts across calls.
         self.noise.record_events(self.client.driver_time(), events.len(), discarded, cached_nodes)
     }
 

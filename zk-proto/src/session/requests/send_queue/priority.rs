@@ -3,8 +3,8 @@
 //! The queue's order is:
 //!
 //! 1. Urgent requests. For example, a lock holder must be able to check its node despite a backlog.
-//! 2. *Measurements*: `exists` requests for the sizes of the nodes in a lost `multiRead`. They show
-//!    whether its reply is small enough to risk a resend.
+//! 2. *Measurements*: `exists` requests for the sizes of the nodes in a `multiRead` that a
+//!    disconnect interrupted. They precede its resend, because a huge reply can crash a server.
 //! 3. All other requests.
 
 use super::SendQueue;
@@ -27,7 +27,7 @@ impl<T> SendQueue<T> {
         // The queue must stay sorted by id.
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // Without a known reply size, a read cannot be batched with the backlog in a `multiRead`.
+        // Prevent batching with the backlog: only reads with a promised reply size are batched.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
     }
