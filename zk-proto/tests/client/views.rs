@@ -177,9 +177,9 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
-        // The tree cache needs no read for a deletion. The children cache sends one in total,
-        // because it must not drop a child that the same transaction recreates. Replies and events
-        // arrive in order, so the reply proves that it has all events of the transaction.
+        // The tree cache needs no read for a deletion. The children cache must first know whether
+        // the same transaction has recreated the child. It sends one read as a barrier: all events
+        // of the transaction arrive before the reply.
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         // The remaining 1,000 children, and the root.
@@ -271,14 +271,13 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 /// one of its siblings. App by app, the writer creates `v2`, points to it, and deletes `v1`. So on
 /// the server, no pointer ever dangles.
 ///
-/// The cache must preserve that, although it delays some changes. It holds back a removal until it
-/// has read the new nodes, which may replace the removed one, and then shows them all together. It
-/// shows data updates at once. That could go wrong as follows:
+/// The cache must preserve that, although it delays some changes:
 ///
-/// 1. The cache holds back the removal of `/t/a/v1`, together with the new `/t/b/v2`.
-/// 2. It shows that `/t/b/current` is now "v2", a node that the view still lacks.
-///
-/// So the update in step 2 must also make the cache show `/t/b/v2`.
+/// 1. `/t/a/v1` is deleted. Any new node may be its replacement, so the cache delays the removal
+///    until it has read the new nodes.
+/// 2. The cache reads the new `/t/b/v2`, and hides it, to show it together with the removal.
+/// 3. `/t/b/current` becomes "v2". The cache shows data updates at once, so it must now show
+///    `/t/b/v2` too.
 #[test]
 fn a_fresh_view_never_shows_a_dangling_pointer() {
     run(async |env| {

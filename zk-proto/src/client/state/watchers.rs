@@ -52,12 +52,11 @@ struct Table {
     active: Slots<ActiveWatcher>,
 }
 
-/// There may be a hundred thousand watchers. Most have no event yet, and no task waits for one: for
-/// these, the session's id of the watch is all that is kept.
+/// There may be a hundred thousand watchers. Most are idle, and need only an id.
 #[derive(Debug)]
 enum Slot {
     /// A one-shot watch with no event, and no waiting task.
-    Idle(Option<WatchId>),
+    Idle(WatchId),
     /// As `Idle`, but the session has ended.
     SessionEnded(End),
     /// The key of the watcher's full state in `Table::active`.
@@ -66,7 +65,7 @@ enum Slot {
 
 #[derive(Debug)]
 struct ActiveWatcher {
-    /// The session's id of the watch, until the session forgets it.
+    /// `None` once a one-shot watch has fired, or the session has ended.
     id: Option<WatchId>,
     waker: Option<Waker>,
     events: EventBuffer,
@@ -149,7 +148,7 @@ impl Watchers {
     pub(crate) fn insert(&mut self, events: EventBuffer, id: WatchId) -> Key {
         let table = self.table.get_or_insert_default();
         let slot = match events {
-            EventBuffer(None) => Slot::Idle(Some(id)),
+            EventBuffer(None) => Slot::Idle(id),
             events => Slot::Active(table.active.insert(ActiveWatcher { events, ..ActiveWatcher::new(Some(id), None) })),
         };
         table.slots.insert(slot)
@@ -159,10 +158,10 @@ impl Watchers {
     pub(crate) fn remove(&mut self, key: Key, wakes: &mut DeferredWakes) -> Option<WatchId> {
         let table = self.table.as_mut()?;
         match table.slots.remove(key)? {
-            Slot::Idle(id) => id,
+            Slot::Idle(id) => Some(id),
             Slot::SessionEnded(_) => None,
-            Slot::Active(key) => {
-                let active = table.active.remove(key)?;
+            Slot::Active(active_key) => {
+                let active = table.active.remove(active_key)?;
                 wakes.discard(active.waker);
                 active.id
             }
@@ -245,13 +244,13 @@ impl Watchers {
     fn activate(&mut self, key: Key) -> Option<&mut ActiveWatcher> {
         let Table { slots, active } = self.table.as_deref_mut()?;
         let slot = slots.get_mut(key)?;
-        let key = match *slot {
-            Slot::Idle(id) => active.insert(ActiveWatcher::new(id, None)),
+        let active_key = match *slot {
+            Slot::Idle(id) => active.insert(ActiveWatcher::new(Some(id), None)),
             Slot::SessionEnded(end) => active.insert(ActiveWatcher::new(None, Some(WatchEnd::Session(end)))),
-            Slot::Active(key) => key,
+            Slot::Active(active_key) => active_key,
         };
-        *slot = Slot::Active(key);
-        active.get_mut(key)
+        *slot = Slot::Active(active_key);
+        active.get_mut(active_key)
     }
 }
 

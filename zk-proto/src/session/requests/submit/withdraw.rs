@@ -1,8 +1,8 @@
 //! Withdraws requests and watches that their callers no longer want.
 //!
-//! An unsent request usually just leaves the send queue. But if it sets a persistent watch on `/a`,
-//! a later one-shot watch on `/a` shares its events, and is not set on the server. The request then
-//! stays queued, and is only *detached*: its caller gets the tag back, and no reply.
+//! An unsent request usually leaves the send queue, and the caller gets back its *tag* (`T`). But a
+//! later one-shot watch may rely on the events of the request's persistent watch. The request is
+//! then only *detached* from its caller, and is still sent.
 
 use crate::{
     code::OpCode,
@@ -24,16 +24,16 @@ impl<T, W: Clone> Session<T, W> {
     /// request is not [sent again](crate::session::SubmitOptions::resend), unless it is a `sync`.
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
         let can_withdraw = self.send_queue.get_mut(request).is_some_and(|entry| {
-            // A request that awaits a resend may have been applied already.
-            let is_queued_for_resend = entry.sent.is_some();
             let is_internal = matches!(entry.owner, Owner::Session(_));
-            !is_queued_for_resend && !is_internal
+            // A request that awaits a resend may have been applied already.
+            entry.sent.is_none() && !is_internal
         });
         if !can_withdraw {
             self.stop_resending(request);
             return None;
         }
         let removed = self.cancel_if_queued(request)?;
+        // Lets the session prune the deadlines of finished requests.
         self.release_deadline(removed.has_timeout);
         // There is no tag if an earlier withdrawal or timeout has detached the request.
         let tag = removed.tag?;
@@ -91,7 +91,7 @@ impl<T, W: Clone> Session<T, W> {
         let has_timeout = core::mem::take(&mut entry.has_timeout);
         let tag = entry.detach_caller().tag;
         let detached = Removed { op: entry.op, tag, watch: None, has_timeout, sent: entry.sent.is_some() };
-        // The server will still set the watch, so `give_up` keeps its record until the reply.
+        // There is nothing to remove from the server yet: the record stays until the reply.
         self.watches.get_or_create().give_up(watch);
         Some(detached)
     }
