@@ -5,8 +5,8 @@
 //!
 //! If the reply is lost, the client reads both nodes. Another client may have set the pointer to 9
 //! by then, but the mark on release 8 still proves that the transaction was applied. If it
-//! was not applied but may still arrive, `conditional::write` resends it. Only one of the two
-//! copies can pass the compare-and-set.
+//! was not applied but may still arrive, `conditional::write` resends it. Once a copy has passed
+//! the compare-and-set, the other fails for ever (`ResendEffect::Permanent`).
 
 use bytes::Bytes;
 
@@ -42,8 +42,8 @@ use crate::{
 pub(super) enum ReleaseWrite {
     /// Marks a new release as published.
     Publish,
-    /// Rewrites an existing release unchanged, to raise its node's version. A client that is about
-    /// to delete the release then gets `BadVersion`.
+    /// Returns to an existing release, and raises its node's version. A client that is about to
+    /// delete the release then gets `BadVersion`.
     BumpVersion { from: i32 },
 }
 
@@ -70,7 +70,7 @@ pub(super) struct Switch<'a> {
     pub(super) name: &'a str,
     pub(super) release_write: ReleaseWrite,
     /// Set for a release that was written in several transactions, under an ephemeral marker node.
-    /// Only the marker's session can publish it.
+    /// The switch deletes the marker, so it fails once the marker's session has expired.
     pub(super) required_session: Option<SessionId>,
 }
 
@@ -107,7 +107,7 @@ impl Store {
         };
         loop {
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
-                // Retry. `send` has already backed off if necessary.
+                // Retry. `send` has already waited if necessary.
                 WriteAttempt::NotApplied if switch.is_session_usable(&self.client) => {}
                 attempt => return Ok(attempt),
             }
@@ -133,7 +133,7 @@ impl Store {
         let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
         // Bind only the first copy to the session. A resend has to reach a server even in a later
         // session, because its reply helps to decide whether the first copy was applied. That is
-        // safe: `ops` delete the ephemeral marker, so they fail once its session has expired.
+        // safe: without the marker, the resend fails.
         if let (Transmission::First, Some(session)) = (transmission, switch.required_session) {
             multi = multi.in_session(session);
         }
@@ -147,6 +147,7 @@ impl Store {
         if !error.is_certainly_not_applied() {
             return Ok(WriteAttempt::Unknown);
         }
+        // After throttling or the end of a session, wait and return `NotApplied` or `TimedOut`.
         let Error::Multi(failure) = error else { return wait_if_transient(retries, error).await };
         match failure.error {
             // Another client has written first, or the server has deleted an empty container node.
@@ -157,11 +158,11 @@ impl Store {
 
     async fn check_after_lost_reply(&self, switch: &Switch<'_>, new_data: &Bytes) -> Result<Verdict, Error> {
         let release_path = self.paths.release(switch.name);
-        let reads = join(
+        let (pointer_node, release_node) = join(
             Found::read_after_sync(&self.client, &self.paths.current),
             Found::read_after_sync(&self.client, &release_path),
-        );
-        let (pointer_node, release_node) = reads.await;
+        )
+        .await;
         let pointer_node = pointer_node?;
         let release_node = release_node?;
         if let Some(verdict) = release_node.and_then(|node| switch.release_write.verdict(&node)) {

@@ -245,8 +245,8 @@ fn a_timeout_that_was_rounded_or_comes_from_a_ticket_logs_no_warning() {
         server.connect(SESSION);
 
         // A second client resumes the session from a ticket, as another process would. It asks for
-        // 18 s, but keeps the ticket's shorter 9 s. The server grants the full 18 s, so the client
-        // must not warn that the server has changed the timeout.
+        // 18 s, and the server grants that. The client still uses the ticket's shorter 9 s, but
+        // must not blame the server for the difference.
         let (mut server, _successor) =
             ScriptedServer::with_builder(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
         server.dial();
@@ -288,24 +288,27 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
 fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
     with_recorder(Recorder::default(), |recorder| {
         run(async |env| {
-            // Returns how often `text` was logged as a warning, and how often at the debug level.
+            // Returns how often `text` was logged, as `(warnings, debug events)`.
             let count = |text: &str| {
                 let lines = recorder.take();
-                ["WARN", "DEBUG"]
-                    .map(|level| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count())
+                let count_at =
+                    |level: &str| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count();
+                (count_at("WARN"), count_at("DEBUG"))
             };
 
             // Nearly two minutes allow ten warnings. The other failures are logged at debug level.
             env.while_disconnected(env.sleep_ms(110_000)).await;
-            assert_eq!(count("could not connect"), [10, env.client.metrics().links_failed as usize - 10]);
+            assert_eq!(count("could not connect"), (10, env.client.metrics().links_failed as usize - 10));
 
+            // Let the client finish its back-off and reconnect.
             env.wait_for_retries().await;
+
             // The 30 reads are sent together and answered over 3 s, so more than five are slow.
             env.limit_replies_per_second(10);
             for read in Vec::from_iter((0..30).map(|_| env.client.get_data("/").send())) {
                 read.await.unwrap();
             }
-            assert_eq!(count("slow reply"), [5, env.client.metrics().slow as usize - 5]);
+            assert_eq!(count("slow reply"), (5, env.client.metrics().slow as usize - 5));
         });
     });
 }

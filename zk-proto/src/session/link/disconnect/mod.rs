@@ -2,6 +2,9 @@
 //! session, and schedules the next dial.
 //!
 //! A link either fails, or the session *leaves* it on purpose ([`DisconnectReason::Left`]).
+//!
+//! If one server reports the session as expired, the *last server* that it was connected to may
+//! still have it. The dial that asks that server is the *expiry check*.
 
 mod requests;
 
@@ -34,7 +37,9 @@ impl<T, W: Clone> Session<T, W> {
         let is_handshake_closed = self.is_handshake_closed_by_peer(&cause);
         let has_expiry_check_failed = self.has_expiry_check_failed(&cause);
         self.update_bookkeeping(&cause);
-        let backoff = self.backoff_after(&cause);
+        // Repeated login failures may need a longer back-off than the usual one.
+        let backoff =
+            self.backoff_after_failed_login(&cause).unwrap_or_else(|| self.backoff_in_round_of(self.dials_per_round()));
 
         // A deliberate move needs no back-off: with `None`, the session dials as soon as the driver
         // passes in the time. It cannot dial now, because `self.now` may be out of date.
@@ -44,8 +49,6 @@ impl<T, W: Clone> Session<T, W> {
         if self.is_done_closing(left_on_purpose) {
             return self.end(End::Closed);
         }
-        // Another server has reported the session as expired, and this dial was to ask the previous
-        // server whether it still has the session. The dial failed, so accept the expiry.
         if has_expiry_check_failed {
             return self.end(End::Expired);
         }
@@ -61,6 +64,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn update_bookkeeping(&mut self, cause: &DisconnectReason) {
+        // The server may still apply writes that it has not answered.
         #[cfg(feature = "recipes")]
         self.track_late_writes(cause);
         self.reset_backoff_if_stable(cause);
@@ -126,11 +130,6 @@ impl<T, W: Clone> Session<T, W> {
         self.rotation.len().max(self.phase.address_count())
     }
 
-    /// Returns the delay before the next dial. Also records a failed login.
-    fn backoff_after(&mut self, cause: &DisconnectReason) -> Duration {
-        self.backoff_after_failed_login(cause).unwrap_or_else(|| self.backoff_in_round_of(self.dials_per_round()))
-    }
-
     fn go_offline(&mut self, backoff_until: Option<Instant>, server: &Server, cause: DisconnectReason) {
         let old = self.enter(Phase::Offline { backoff_until });
         if let Phase::Ready(ready) = old {
@@ -165,8 +164,8 @@ impl<T, W: Clone> Session<T, W> {
         self.set_state(State::Suspended { cause, valid_until });
     }
 
-    /// If this link has not restored all watches, the next one must ask for events since the same
-    /// zxid, or some are lost.
+    /// Keeps the starting zxid of any unfinished `setWatches`. The next link must ask for the
+    /// events since then, or some are lost.
     fn suspend_watches(&mut self, ready: &Ready<T>) {
         let oldest_unrestored_zxid = self.oldest_unrestored_zxid(ready);
         if let Some(registry) = self.watches.existing() {

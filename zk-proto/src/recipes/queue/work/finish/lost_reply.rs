@@ -14,18 +14,13 @@
 //!
 //! A stalled server may still [deliver](crate::recipes::support::lost_write) the lost transaction
 //! after those reads. For example, the worker finds its claim and resends, but the lost copy
-//! arrives first. The resend fails although the item was finished. `account_for_late_write` handles
-//! that.
+//! arrives first. The resend fails although the item was finished.
 
 use super::{ClaimState, ClaimedItem, NextStep, Settled, TentativeResult};
 use crate::{client::Error, recipes::support::lost_write::LateWriteTracker};
 
 impl ClaimedItem<'_> {
     /// Reads the claim and the item, and decides by the table above.
-    ///
-    /// # Errors
-    ///
-    /// When the transaction was not applied, and the server refuses to show the claim.
     pub(super) async fn resolve_lost_reply(&self) -> Result<NextStep, Error> {
         let claim = self.read_claim().await;
         if matches!(claim, ClaimState::Held) {
@@ -45,8 +40,8 @@ impl ClaimedItem<'_> {
         Ok(NextStep::Return(settled))
     }
 
-    /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction may have been
-    /// applied, or may still be. `tracker` knows whether a server may have stalled with a copy.
+    /// Returns `tentative`, the result after all resends. But a failure becomes `Unknown` if a lost
+    /// copy of the transaction may have been applied, or may still be.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,
@@ -58,12 +53,12 @@ impl ClaimedItem<'_> {
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // Without a stall, the failure is final. After one, the tracker runs this check: the claim
-        // must be lost (no future copy can succeed), and the item still exist (none has so far).
+        // Without the claim, no future copy can succeed. If the item exists, none has so far.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
-        let is_late_copy_ruled_out =
+        let rule_out_late_copy =
             || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        let is_failure_final = tracker.confirm_not_applied(&self.store.client, is_late_copy_ruled_out).await;
+        // The tracker runs the check only if a server may have stalled, and otherwise returns true.
+        let is_failure_final = tracker.confirm_not_applied(&self.store.client, rule_out_late_copy).await;
         if is_failure_final { result } else { Ok(Settled::Unknown) }
     }
 }
