@@ -13,9 +13,11 @@
 //! | child | persistent, if there is no recursive one | no watch |
 //! | persistent | recursive | the recursive watch again |
 //!
-//! A recursive watch cannot carry a child watch, because it gets no events for unreadable children.
 //! The first two rows apply even to 3.9. The last is skipped if the server is known to keep both
 //! watches, as 3.9 does.
+//!
+//! A recursive watch cannot carry a child watch, because it gets no events for unreadable children.
+//! For a persistent watch, the session detects those changes by the node's `cversion`.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -42,15 +44,12 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Returns the kinds of watches that the path has once all queued requests have succeeded.
+    /// The server sets a watch even if its caller has dropped it before the reply.
     fn current_and_requested_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         for watch in self.one_watch_per_kind_and_state(path) {
-            // A watch is `Abandoned` if its caller has dropped it before the reply. The server
-            // still sets it, so a persistent one can be a carrier.
-            let is_abandoned_one_shot = watch.stage == Stage::Abandoned && !watch.kind.is_persistent();
-            if !is_abandoned_one_shot {
-                kinds.insert(watch.requested_kind());
-            }
+            // `requested_kind` differs from `kind` only in the table's last row.
+            kinds.insert(watch.requested_kind());
         }
         kinds.union(persistent_kinds(self.paths.get(path).on_server))
     }

@@ -1,14 +1,17 @@
 //! Checks that every acknowledged write was applied, no refused one, and none twice.
 //!
-//! The data of each write is the id of its operation, so a read identifies the writer.
-//! `NodeRevision::value` is that id, or 0 for the initial data.
+//! A *revision* is one state of a node: its zxids, version and data. Each operation writes its own
+//! id as the data, so a revision's `value` identifies the writer. It is 0 if no operation wrote it.
+//!
+//! Three calls write data: `Create`, `Set`, and `Guarded`, which is a set under a lock. Only the
+//! last two raise the version, and `revisions_written` returns only their acknowledged results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Violation;
 use crate::chaos::history::{Call, History, NodeRevision, Op, OpId};
 
-/// The writes to one node, by the version that each produced.
+/// The acknowledged sets of one node, by the version that each produced.
 type WritesByVersion<'a> = BTreeMap<i32, &'a Op>;
 
 /// Checks each revision of a node that a client has seen. If the run has ended, also checks that
@@ -103,7 +106,7 @@ fn check_no_extra_write(
     unknown_writes: usize,
     violations: &mut Vec<Violation>,
 ) {
-    // A node starts at version 0, and each applied write adds one.
+    // A node starts at version 0, and each applied set adds one.
     let applied = usize::try_from(final_version).unwrap_or(0);
     if applied > acked.len() + unknown_writes {
         let what = format!(
@@ -124,7 +127,7 @@ fn check_against_writer(
     violations: &mut Vec<Violation>,
 ) {
     let Some(writer) = history.ops.get(&revision.value) else {
-        // The initial data (0) has no writer. In an unfinished history, the writer's record may not
+        // The value 0 has no writer. In an unfinished history, the writer's record may not
         // have arrived yet, because each client process reports separately.
         if revision.value != 0 && history.final_state.is_some() {
             violations.push(Violation::new(
@@ -137,13 +140,13 @@ fn check_against_writer(
     };
     let mut acked_writes = writer.revisions_written().filter(|(written, _)| *written == path);
     // When `op` saw the revision, at the latest. An operation with a result always has an end.
-    let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
+    let seen_at = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
     let what = if !written_paths(&writer.call).contains(&path) {
         // The data belongs to a different node, so `op` got the reply to another request.
         "the data was written to a different node"
     } else if writer.is_refused() {
         "the data is from a write that was refused"
-    } else if writer.start_time > end {
+    } else if writer.start_time > seen_at {
         "the data was seen before its write began"
     } else if acked_writes.any(|(_, acked)| acked != revision) {
         "the writer's own reply showed a different revision for this data"
@@ -153,6 +156,7 @@ fn check_against_writer(
     violations.push(Violation::new("values", format!("{path}, {revision:?}: {what}"), [writer, op]));
 }
 
+/// Returns the paths that a call tries to write, whatever its outcome.
 fn written_paths(call: &Call) -> Vec<&str> {
     match call {
         Call::Set(sets) => sets.iter().map(|set| set.path.as_str()).collect(),
