@@ -142,8 +142,8 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
     assert_eq!(visible(&mirror)[2], ("/r/a/b", 11, 11));
 }
 
-/// Returns a mirror whose tree was replaced by an empty `/r` during a resync. The resync has found
-/// both descendants gone, and waits only for the queued read of `/r`.
+/// Returns a mirror whose resync waits for just one queued read, that of `/r`. So that read alone
+/// decides when the mirror is complete.
 fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
     // A resync normally queues the root first. Keep a read of it in flight, so that it comes last.
@@ -151,7 +151,7 @@ fn resync_waiting_for_the_root() -> Mirror {
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
 
-    // Events report that `/r` is deleted and recreated.
+    // The tree is replaced by an empty `/r`. These events queue nothing while `/r` is in flight.
     mirror.queue_deletion("/r");
     mirror.queue_read("/r", ReadKind::Node);
 
@@ -169,7 +169,7 @@ fn resync_waiting_for_the_root() -> Mirror {
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = resync_waiting_for_the_root();
 
-    // The root is deleted once more. The deletion replaces the queued read, and needs no request.
+    // The root's deletion replaces the queued read, and needs no request.
     mirror.queue_deletion("/r");
     let deletion = mirror.take_next_read().unwrap();
     // The root is recreated before the mirror applies the deletion, so it must be read after all.
@@ -191,8 +191,8 @@ fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     let mut mirror = loaded(WatchMode::PerNode);
     mirror.start_resync(MAX_REREAD_BYTES);
     mirror.child_watch_fired("/r");
-    // The event's listing must overtake the resync's read of `/r`. Throttling moves that read to
-    // the end of the queue.
+    // The queue holds the resync's reads of `/r`, `/r/a` and `/r/a/b`, and then the listing. For
+    // the listing to overtake the read of `/r`, throttle that read, which moves it to the end.
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
     // `/r/c` has replaced `/r/a` and its child.
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
@@ -309,6 +309,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     mirror.start_resync(MAX_REREAD_BYTES);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 2, 3)));
     assert!(!mirror.is_complete());
+    // The resync also rereads each node that has an error.
     answer(&mut mirror, "/r/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
     answer(&mut mirror, "/r", ReadKind::Children, list(&["b"], stat(1, 1, 1, 3)));
     assert!(mirror.errors().is_empty() && mirror.is_complete());

@@ -42,6 +42,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     fn begin_round(&mut self) {
+        // The attempts so far may have been too short for slow servers.
         self.lengthen_attempt_if_session_timeout_passed();
         self.round_began = self.now;
     }
@@ -69,9 +70,8 @@ impl<T, W: Clone> Session<T, W> {
         self.identity.is_some()
     }
 
-    /// Returns whether the next dial begins a round over `targets` servers or addresses.
-    pub(super) fn is_round_over(&self, targets: usize) -> bool {
-        self.dials_since_stable as usize % targets.max(1) == 0
+    pub(super) fn is_round_over(&self, dials_per_round: usize) -> bool {
+        self.dials_since_stable as usize % dials_per_round.max(1) == 0
     }
 
     /// Returns the time left to reconnect. `None` if there is no session, or its timeout has
@@ -84,7 +84,8 @@ impl<T, W: Clone> Session<T, W> {
         self.backoff_in_round_of(self.rotation.len())
     }
 
-    /// Returns how long to wait before the next dial, if a round consists of `targets` dials.
+    /// Returns the delay before the next dial. `targets` is the number of dials in a round. It may
+    /// exceed the number of listed servers if a host name has several addresses.
     pub(super) fn backoff_in_round_of(&mut self, targets: usize) -> Duration {
         let mut delay = self.config.backoff.delay(self.dials_since_stable, targets, &mut self.rng);
         if self.closing.is_some() {

@@ -1,7 +1,8 @@
 //! Sessions that move between servers, and expire.
 //!
 //! `set_lag` sets the longest latency between a follower and the leader. `committed_data` reads the
-//! committed state, whereas `read_data` asks the server of a connection.
+//! committed state, whereas `read_data` asks the server of a connection. `connect_with` and
+//! `resume_session` return the new connection and its connect response.
 
 use std::time::Duration;
 
@@ -14,17 +15,18 @@ use zk_proto::{
 use super::{Harness, MAX_SERVER_LATENCY};
 use crate::server::testing::{NO_BODY, connect_request, create};
 
+/// A follower asks the leader whether a session is alive. The answer must not overtake the
+/// transaction that creates the session.
 #[test]
 fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let mut harness = Harness::new();
     let leader = harness.leader();
     let follower = harness.followers()[0];
-    // `connect_with` returns the connection and the connect response. It advances virtual time only
-    // until that response arrives.
+    // The leader grants the session while the transaction is still in transit to the follower.
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
-    // `set_lag` affects only new messages. The transaction that created the session is already in
-    // transit, so the follower has not applied it when the handshake arrives.
+    // Give the answer a chance to overtake: new messages get no latency, but the transaction keeps
+    // its own.
     harness.ensemble.set_lag(follower, Duration::ZERO);
 
     let (new, answer) = harness.resume_session(follower, session.as_ref().unwrap());
@@ -116,7 +118,8 @@ fn a_follower_reports_a_heartbeat_to_the_leader_within_half_a_tick() {
         let before = harness.ensemble.expiry(session);
 
         harness.call(client, OpCode::Ping, &NO_BODY);
-        assert_eq!(harness.ensemble.expiry(session) > before, is_known_at_once, "server {server}");
+        let has_expiry_moved = harness.ensemble.expiry(session) > before;
+        assert_eq!(has_expiry_moved, is_known_at_once, "server {server}");
         // The follower reports within half a tick (250 ms). The report then has to reach the
         // leader.
         harness.advance(Duration::from_millis(250) + MAX_SERVER_LATENCY);
