@@ -4,6 +4,9 @@
 //! that it adds, the plan reads what the target tree has at that path. The node then becomes a
 //! [`NodeWrite`], or fails as a conflict. Nodes wait in `pending`, so that the reads are batched.
 //!
+//! A [`Node`] is what the command wants at a path: data, and optionally an ACL. An existing node
+//! keeps its own data if `keeps_data` is set, and its own ACL if `acl` is `None`.
+//!
 //! Commands pass client paths; the plan stores server paths, which include the chroot.
 
 use std::{collections::HashMap, mem, rc::Rc};
@@ -86,6 +89,7 @@ pub(super) struct NodeWrite {
 pub(super) enum Data {
     /// An existing node keeps its data, and a new one is empty.
     Unchanged,
+    /// ZooKeeper's null data, which differs from empty data.
     Null,
     /// The place of the new data in `WritePlan::spool`.
     New(Spooled),
@@ -94,6 +98,7 @@ pub(super) enum Data {
 /// What the target has at the path of a node.
 #[derive(Default)]
 pub(super) struct ExistingNode {
+    /// All zeros if `getData` has failed, and the plan replaces neither the data nor the ACL.
     pub(super) stat: Stat,
     /// Empty if it was not read. It is needed only if the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
@@ -106,7 +111,7 @@ impl ExistingNode {
         match reply {
             Ok(read) => Ok(Some(Self { stat: read.stat, acl: Vec::new(), has_same_data: read.data == wanted.data })),
             Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(None),
-            // The node exists, but its data and `Stat` are unknown.
+            // The node exists, but is unreadable. `read_existing` gets its `Stat` later if needed.
             Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Ok(Some(Self::default())),
             Err(error) => Err(error),
         }
@@ -352,17 +357,7 @@ impl<'a> WritePlan<'a> {
             }
             self.check_replaceable(&node.path, existing.as_ref())?;
         }
-        // A server masks password hashes for readers without `ADMIN`. Fill them in from the
-        // target's current ACL, and refuse the node if one is still missing.
-        let acl = node.acl.map(|acl| with_known_hashes(&acl, existing.as_ref().map_or(&[], |existing| &existing.acl)));
-        if node.may_be_masked && acl.as_deref().is_some_and(has_masked_hashes) {
-            return Err(self.refusal(
-                &node.path,
-                Exit::NoAuth,
-                format_args!("{MASKED_ACL_MESSAGE} (--no-acl copies no lists)"),
-            ));
-        }
-        let acl = acl.map(|acl| self.share_acl(acl));
+        let acl = self.acl_to_write(&node, existing.as_ref())?;
         let has_same_data = existing.as_ref().is_some_and(|existing| existing.has_same_data);
         let data = if node.keeps_data || has_same_data {
             Data::Unchanged
@@ -373,6 +368,24 @@ impl<'a> WritePlan<'a> {
         };
         self.insert_write(NodeWrite { path: node.path.into(), data, acl, existing: existing.map(Box::new) });
         Ok(())
+    }
+
+    /// Returns the ACL of `node`, if it has one.
+    ///
+    /// That ACL may come from a server, which masks password hashes for readers without `ADMIN`.
+    /// This fills them in from the target's current ACL, and fails if one is still missing.
+    fn acl_to_write(&self, node: &Node, existing: Option<&ExistingNode>) -> Result<Option<Rc<[Acl]>>, Failure> {
+        let Some(wanted) = &node.acl else { return Ok(None) };
+        let acl = with_known_hashes(wanted, existing.map_or(&[], |existing| &existing.acl));
+        // Without `may_be_masked`, an id that looks masked, such as `bob:x`, is meant literally.
+        if node.may_be_masked && has_masked_hashes(&acl) {
+            return Err(self.refusal(
+                &node.path,
+                Exit::NoAuth,
+                format_args!("{MASKED_ACL_MESSAGE} (--no-acl copies no lists)"),
+            ));
+        }
+        Ok(Some(self.share_acl(acl)))
     }
 
     /// Fails unless the command may replace a node that exists or is already planned.

@@ -2,15 +2,18 @@
 //!
 //! Each kind has its *scripts*: async functions that use the recipe. For example, one script
 //! acquires a lock and releases it. `with_each_fault` reruns it many times, and picks a request of
-//! `env.client` for each run. The server refuses that request, or the request, its reply or the
-//! session is lost. The fault does not recur, so one retry must succeed. In the end, the client
-//! must have left no ephemeral node.
+//! `env.client` for each run. That request gets one of these faults:
+//!
+//! * The server refuses it.
+//! * The connection breaks, and the request, its reply or the session is lost. After a lost reply,
+//!   the server may also refuse one of the next requests.
+//! * It becomes a *late write*: a server stalls with the write, the client reconnects and carries
+//!   on, and only then does the write take effect.
+//!
+//! A fault does not recur, so one retry must succeed. In the end, the client must have left no
+//! ephemeral node.
 //!
 //! "Our" client is `env.client`. The rival or "other" client, `env.other_client`, gets no faults.
-//!
-//! Another fault is a *late write*: a server stalls with the write, the client reconnects and
-//! carries on, and only then does the write take effect. The scripts named `*_after_other_client`
-//! run with only this fault.
 //!
 //! Recipes keep their nodes at `/a`, with the exceptions in `allowed_roots`. `wait_for_retries`
 //! sleeps for longer than any back-off or stall, so that a recipe's background work is done.
@@ -31,6 +34,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     // No recipe can prevent that.
     let supports_late_writes = name != "leaving_a_double_barrier";
     if supports_late_writes {
+        // This script gets only late writes. Those below get every kind of fault.
         with_each_write_applied_late(async |env| repeat_after_other_client(&env, recipe).await);
     }
 
@@ -73,6 +77,10 @@ fn assert_writes_match_allowed_roots(name: &str, written: &[String]) {
 /// Runs a script with each fault. Returns the paths that it writes in a run without faults.
 fn run_with_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
     with_each_fault(async |env| script(&env).await);
+    paths_written_without_faults(script)
+}
+
+fn paths_written_without_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
     run(async |env| {
         let mut watcher = env.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
         script(&env).await;
@@ -205,6 +213,7 @@ async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
         drop(rival);
     };
     let (holder, ()) = zip(take, release).await;
+    // This also waits until the holder must have noticed the deletion.
     env.delete_holder_node(&holder.node()).await;
     assert!(!holder.reports_held());
     env.expect_completes(holder.wait_for_loss()).await;

@@ -2,8 +2,9 @@
 //! checks the plan, and only then writes.
 //!
 //! In a comparison, the *first* tree is the source, and the *second* is the target. Besides nodes,
-//! the pass copies quotas and [sequence counters](crate::tree::counters). With `--follow`, the
-//! command continues to copy changes afterwards, and may run further passes.
+//! the pass copies quotas and [sequence counters](crate::tree::counters), which number a node's
+//! sequential children. With `--follow`, the command continues to copy changes afterwards, and may
+//! run further passes.
 
 use std::io::{self, IsTerminal};
 
@@ -42,11 +43,11 @@ struct Comparison {
 
 impl MirroredTrees<'_> {
     /// Prints what [`copy_differences`](Self::copy_differences) would do, and fails where it would
-    /// refuse.
+    /// refuse. A change has the target's state as its old value, and the source's as its new one.
     pub(super) fn print_differences(&self, output: &mut Output) -> Result<(), Failure> {
         let progress = Progress::of_printing_walk("comparing", self.source.session, self.source.path);
         let (plan, comparison) = self.plan(progress, |compared| match difference(compared) {
-            Some((path, source, target)) => change::print(output, path, target, source),
+            Some((path, in_source, in_target)) => change::print(output, path, in_target, in_source),
             None => Ok(()),
         })?;
         for LaggingCounter { path, in_source, in_copy, .. } in &comparison.counter_lags {
@@ -83,6 +84,7 @@ impl MirroredTrees<'_> {
     }
 
     fn note_follow_limitations(&self, missing_quotas: usize) {
+        // The comparison warns only of counters that lag now, but `--follow` copies more children.
         if self.args.counters.no_counters {
             warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
         }
@@ -123,11 +125,13 @@ impl MirroredTrees<'_> {
         if !self.args.no_quotas {
             comparison.quotas = compare_quotas(self.source, self.target)?;
         }
+        // Existing quotas are updated before the writes, so the writes must fit the new limits.
         assume_source_limits(&mut plan, &comparison.quotas);
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
-        // The comparison skips unreadable nodes, and only reports them to `failures`, which both
-        // sessions share. So count the failures to find out whether there were any such nodes.
+        // The comparison reports two problems to `failures`, which both sessions share: a target
+        // path that is `Occupied` by an ephemeral node, and an unreadable node. `Compared` has no
+        // variant for the latter, so only the number of failures reveals it.
         let failures = &self.source.session.failures;
         let failures_before = failures.count();
         self.sync_and_compare(|compared| {
@@ -150,7 +154,6 @@ impl MirroredTrees<'_> {
             }
             Ok(())
         })?;
-        // Each `Occupied` path is reported as a failure too. Any further one is an unreadable node.
         let new_failures = failures.count() - failures_before;
         comparison.has_unreadable_nodes = new_failures > comparison.blocked_by_ephemerals;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);

@@ -196,9 +196,9 @@ impl EventReader {
             if still_exists {
                 continue;
             }
-            // Children must be removed before their parent, so remove every published descendant
-            // too. If `path` was recreated, such a descendant may belong to the new node. Its path
-            // is then also in `changed`, so this pass adds it again.
+            // A descendant may still exist, if the cache read it before noticing that `path` was
+            // recreated. It too must be removed before its parent. The mirror has marked the whole
+            // subtree as changed, so this pass adds it again.
             for path in paths_below(&self.published, path).iter().rev().chain([path]) {
                 events.extend(self.published.remove_entry(path).map(|(path, node)| CacheEvent::Removed { path, node }));
             }
@@ -226,12 +226,10 @@ impl EventReader {
     fn end_pass(&mut self, current: SyncState) -> Option<CacheEvent> {
         let at_start = self.state_at_pass_start.take()?;
         let sync_state = if current == SyncState::Stale { current } else { at_start };
-        let has_changed = match (self.reported_state, sync_state) {
-            // Every cache is stale during its initial load, which needs no event.
-            (None, SyncState::Stale) => false,
-            (reported, _) => reported != Some(sync_state),
-        };
-        if !has_changed {
+        // Every cache is stale during its initial load, which needs no event.
+        let is_initial_load = self.reported_state.is_none() && sync_state == SyncState::Stale;
+        // The zxid in `Synced` stays the same for as long as the cache stays synced.
+        if is_initial_load || self.reported_state == Some(sync_state) {
             return None;
         }
         self.reported_state = Some(sync_state);
