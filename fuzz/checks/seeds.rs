@@ -14,7 +14,7 @@ use std::{
 use zk_proto::admin::Word;
 
 use super::{
-    decode::{CLIENT, SERVER},
+    decode::{CLIENT as CLIENT_RECORDS, SERVER as SERVER_RECORDS},
     roundtrip,
 };
 use crate::{
@@ -359,7 +359,7 @@ fn add_random_seeds(add: AddSeed<'_>) {
 
 /// Adds seeds for the targets that read records, frames or TLS from a connection.
 fn add_wire_seeds(add: AddSeed<'_>) {
-    for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
+    for (target, records) in [("decode_request", CLIENT_RECORDS), ("decode_reply", SERVER_RECORDS)] {
         for (name, data) in decode_seeds(records) {
             add(target, &name, data);
         }
@@ -378,6 +378,10 @@ fn add_wire_seeds(add: AddSeed<'_>) {
 /// Makes seeds for every record: the two longest captured samples, and one with a corrupted length.
 /// The `sync` records, which are a single string, also get invalid UTF-8.
 fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
+    // Two strings, each after its length. The first has an emoji as two surrogates (CESU-8).
+    const SURROGATE_PAIR: &[u8] = b"\0\0\0\x08/\xED\xA0\xBD\xED\xB8\x80!";
+    const NOT_TEXT: &[u8] = b"\0\0\0\x04\xFF/\xED\xA0";
+
     let mut seeds = Vec::new();
     let samples = samples();
     for (index, name) in records.iter().enumerate() {
@@ -395,19 +399,27 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
         let data = [&choice, &longest[..offset], &i32::to_be_bytes(length), &longest[offset + 4..]].concat();
         seeds.push((format!("{name}-{kind}"), data));
         if name.starts_with("Sync") {
-            seeds.push((format!("{name}-cesu-8"), [&choice, &b"\0\0\0\x08/\xED\xA0\xBD\xED\xB8\x80!"[..]].concat()));
-            seeds.push((format!("{name}-no-text"), [&choice, &b"\0\0\0\x04\xFF/\xED\xA0"[..]].concat()));
+            seeds.push((format!("{name}-cesu-8"), [&choice[..], SURROGATE_PAIR].concat()));
+            seeds.push((format!("{name}-no-text"), [&choice[..], NOT_TEXT].concat()));
         }
     }
     seeds
 }
 
+/// The size of the big-endian length that precedes a frame.
+const PREFIX_BYTES: usize = 4;
+const NEGATIVE_PREFIX: [u8; PREFIX_BYTES] = (-1_i32).to_be_bytes();
+
+/// Returns a length prefix and `body`, which may be shorter than announced.
+fn frame_with_len(announced_len: u32, body: &[u8]) -> Vec<u8> {
+    [&announced_len.to_be_bytes()[..], body].concat()
+}
+
 /// Makes seeds of captured, invalid and very large frames.
 ///
-/// Layout: a frame size limit of four bytes, and then reads. A read is a length byte and that many
-/// bytes, or one filler byte.
+/// Layout: a frame size limit of four bytes, and then reads. A read is a length byte below 0x80 and
+/// that many bytes. A byte from 0x80 up stands for a whole read of filler.
 fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
-    // Each of these bytes stands for one read of that much filler.
     const FILLER_1_KIB: u8 = 0x80;
     const FILLER_32_KIB: u8 = 0x9F;
     const FILLER_128_KIB: u8 = 0xFF;
@@ -417,22 +429,24 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
     let read = |bytes: &[u8]| [&[to_byte(bytes.len())], bytes].concat();
     let announce = |frame_len: u32| read(&frame_len.to_be_bytes());
     let captured = frames().into_iter().take(12).flat_map(|frame| {
-        let len = u32::try_from(frame.body.len()).expect("a short frame").to_be_bytes();
-        [&len[..], &frame.body].concat()
+        let len = u32::try_from(frame.body.len()).expect("a short frame");
+        frame_with_len(len, &frame.body)
     });
     let captured: Vec<u8> = captured.collect();
     let in_reads_of = |len| captured.chunks(len).flat_map(read).collect::<Vec<_>>();
+    let three_empty_frames_and_a_byte = [0; 3 * PREFIX_BYTES + 1];
+    let valid_then_negative = [frame_with_len(1, &[9]), NEGATIVE_PREFIX.to_vec(), vec![0]].concat();
     vec![
         ("captured-7", [limit(4096), in_reads_of(7)].concat()),
         ("captured-100", [limit(4096), in_reads_of(100)].concat()),
-        ("empty-frames", [limit(0), read(&[0; 13])].concat()),
-        ("negative", [limit(100), read(&[0, 0, 0, 1, 9, 0xFF, 0xFF, 0xFF, 0xFF, 0])].concat()),
-        ("above-limit", [limit(100), read(&[0, 0, 0, 101, 9])].concat()),
+        ("empty-frames", [limit(0), read(&three_empty_frames_and_a_byte)].concat()),
+        ("negative", [limit(100), read(&valid_then_negative)].concat()),
+        ("above-limit", [limit(100), read(&frame_with_len(101, &[9]))].concat()),
         ("claim", [limit(512 * KIB), announce(512 * KIB - 1), vec![FILLER_1_KIB; 2]].concat()),
         ("giant", [limit(640 * KIB), announce(640 * KIB), vec![FILLER_128_KIB; 5]].concat()),
         (
             "giant-then-small",
-            [limit(512 * KIB), announce(512 * KIB), vec![FILLER_128_KIB; 4], read(&[0, 0, 0, 1, 7])].concat(),
+            [limit(512 * KIB), announce(512 * KIB), vec![FILLER_128_KIB; 4], read(&frame_with_len(1, &[7]))].concat(),
         ),
         // The decoder reserves memory for a whole frame only after 64 KiB of it have arrived. This
         // seed sends 96 KiB, to pass that threshold.
@@ -464,13 +478,13 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
         let alternating_version = to_byte(index);
         seeds.push((format!("captured-{index}"), [vec![alternating_version], steps].concat()));
     }
-    let in_halves =
-        [&[V3_9][..], &step(RAW_WITHOUT_HANDSHAKE, &[0, 0, 0, 9]), ADVANCE_TIME, &step(RAW_WITHOUT_HANDSHAKE, &[7; 9])]
-            .concat();
-    seeds.push(("in-halves".into(), in_halves));
-    seeds.push(("negative".into(), [&[V3_8][..], &step(RAW, &[0xFF; 4])].concat()));
+    let send_prefix = step(RAW_WITHOUT_HANDSHAKE, &9_u32.to_be_bytes());
+    let send_body = step(RAW_WITHOUT_HANDSHAKE, &[7; 9]);
+    let send_zeroed_request_header = step(FRAMED, &[0; 8]);
+    seeds.push(("in-halves".into(), [&[V3_9][..], &send_prefix, ADVANCE_TIME, &send_body].concat()));
+    seeds.push(("negative".into(), [&[V3_8][..], &step(RAW, &NEGATIVE_PREFIX)].concat()));
     seeds.push(("word".into(), [&[V3_9][..], &step(RAW_WITHOUT_HANDSHAKE, b"mntr")].concat()));
-    seeds.push(("hang-up".into(), [&[V3_9][..], &step(FRAMED, &[0; 8]), DISCONNECT].concat()));
+    seeds.push(("hang-up".into(), [&[V3_9][..], &send_zeroed_request_header, DISCONNECT].concat()));
     seeds
 }
 

@@ -6,12 +6,12 @@
 //! 2. the recursive watches on `/a/b`, `/a` and `/`;
 //! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
 //!
-//! Step 3 is for servers before 3.9. There, the recursive watch replaces a child or persistent
-//! watch on `/a`, so the server may send no `NodeChildrenChanged`. If it does send one, as its next
-//! event, the session hides that duplicate from persistent watches.
+//! Step 3 exists because before 3.9, a recursive watch replaces a child or persistent watch on the
+//! server. The step misses unreadable children, so `child_tracking` sets an extra child watch, and
+//! counts the reported changes. That watch can duplicate a derived event.
 //!
-//! Step 3 misses children that the session may not read. The `track_*` calls count the reported
-//! changes, so that `child_tracking` can detect the missed ones.
+//! `slots` stores the callers' watches. A path's `on_server` has the kinds ([`List`]) that are set
+//! on the server.
 
 use super::{
     PathKey, Registry, Removal, Watch,
@@ -123,7 +123,7 @@ impl<W: Clone> Registry<W> {
         if !record.on_server.contains(List::Recursive) {
             return None;
         }
-        // The child's creation or deletion also fires the server's child watch.
+        // The child's creation or deletion uses up any child watch on the server.
         record.on_server.remove(List::Child);
         // A server that has kept the persistent watch sends it a `NodeChildrenChanged` itself.
         let derives_for_persistent = !self.server_keeps_persistent_watch(key);
@@ -132,8 +132,7 @@ impl<W: Clone> Registry<W> {
             self.track_reported_change(key);
         }
         let gets_event = |watch: &Watch<W>| match watch.kind {
-            // The server may send no event for this watch, if the recursive one has just
-            // replaced it.
+            // The recursive watch may just have replaced it. It fires only once in any case.
             WatchKind::Child => true,
             // `carried` marks the watches that rely on the recursive one.
             WatchKind::Persistent => derives_for_persistent && watch.carried,

@@ -6,6 +6,9 @@
 //! 2. `/a` is set, and the cache rereads it. It needs no list: a watch reports changed children.
 //! 3. After a disconnect, events may be missing. The cache rereads the whole tree (a *resync*), and
 //!    lists the children of `/a` again. The first load counts as a resync too.
+//!
+//! If `/a/new` replaces `/a/old`, callers should see both changes at once. So `removals` delays the
+//! removal of `old` while new nodes are being read, and those stay hidden meanwhile.
 
 use std::{collections::btree_map::Entry, sync::Arc};
 
@@ -19,9 +22,9 @@ use crate::{record::Stat, request::Children};
 
 /// What the cache knows of the children of a node whose data it has just read.
 enum ChildList {
-    /// They were listed in this resync, and the recursive watch reports each change.
+    /// They were listed in this resync, and the tree's recursive watch reports each change.
     HasRecursiveWatch,
-    /// They were listed in this resync, and the one-shot watch has not fired.
+    /// They were listed in this resync, and the node's own child watch has not fired.
     HasOneShotWatch,
     /// There are none, and none are cached, because the node is new.
     EmptyFromStart,
@@ -76,8 +79,7 @@ impl Mirror {
             Entry::Vacant(place) => {
                 // A node that the filter hides is stored too, as the parent of its children.
                 let passes_filter = self.scope.shows(path);
-                // While the removal of `/old` is delayed, hide `/new`, so that callers see both
-                // changes at once. Do not hide a recreated node: callers already see its path.
+                // Do not hide a recreated node: callers already see its path.
                 let is_delayed = passes_filter && !replaces_visible_node && self.removals.is_any_waiting();
                 let is_visible = passes_filter && !is_delayed;
                 if is_delayed {
@@ -110,7 +112,7 @@ impl Mirror {
                     stored.list.mark_listed(Some(&stat), resync_id);
                 }
             }
-            // This check may call a user's filter, so the two most common cases above skip it.
+            // Skip unwanted children. This may call a user's filter, so common cases come first.
             _ if !self.scope.includes_children_of(path) => {}
             ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),
