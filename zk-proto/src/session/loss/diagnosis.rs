@@ -40,14 +40,14 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
     }
 
     let silence = Silence::new(facts, lost, until);
-    let has_expired_early = is_expired && silence.total + silence.asleep < silence.min_time_to_expire();
-    if has_expired_early {
+    if is_expired && silence.awake + silence.asleep < silence.min_time_to_expire() {
         // The session cannot have timed out. If the server of the lost connection reports the
         // expiry, the session was closed. If only other servers do, they may never have known the
         // session (`localSessionsEnabled`).
         let was_ended = expiry_reports.include_own_server(lost);
         return Verdict::likely(if was_ended { LossCause::EndedByServer } else { LossCause::LocalSession });
     }
+    // If neither the machine nor the program is to blame, `Outage` examines servers and network.
     silence
         .blame_suspended_machine(is_expired)
         .or_else(|| silence.blame_stalled_program())
@@ -75,25 +75,24 @@ impl ExpiryReports {
     }
 
     /// Returns whether the server of the lost connection is among them.
-    ///
-    /// The same name is not always proof, because a name can resolve to several servers. After the
-    /// client has left `zk-a` on purpose, its next dial of `zk-a` may reach a different server.
-    /// There is no such doubt if `zk-b` has reported the expiry too: the client then double-checks
-    /// by dialling the exact address that it has left.
     fn include_own_server(&self, lost: &LostLink) -> bool {
-        let may_be_other_address = lost.reason == DisconnectReason::Left && !self.from_other_name;
-        self.from_same_name && !may_be_other_address
+        match lost.reason {
+            // The client has left `zk-a` on purpose, perhaps for another server behind that name.
+            // So a report from `zk-a` is proof only together with one from `zk-b`, which makes the
+            // client double-check at the exact address that it has left.
+            DisconnectReason::Left => self.from_same_name && self.from_other_name,
+            _ => self.from_same_name,
+        }
     }
 }
 
 /// The time since a server last heard from the client, and what it was spent on.
 struct Silence {
     /// The length by the monotonic clock.
-    total: Duration,
+    awake: Duration,
     /// By how much the event loop has missed its deadlines.
     late: Duration,
     /// By how much the wall clock has jumped ahead, as it does after the machine was suspended.
-    /// This is not part of `total`.
     asleep: Duration,
     timeout: Duration,
 }
@@ -109,14 +108,14 @@ impl Silence {
                 _ => {}
             }
         }
-        Self { total: until.saturating_since(lost.last_confirmed), late, asleep, timeout: lost.timeout }
+        Self { awake: until.saturating_since(lost.last_confirmed), late, asleep, timeout: lost.timeout }
     }
 
     fn blame_suspended_machine(&self, is_expired: bool) -> Option<Verdict> {
         let asleep = self.asleep;
         // A jump of the wall clock may only mean that the clock was set. But if the session expired
         // too early by the monotonic clock, the time has really passed.
-        let is_certain = is_expired && self.total < self.min_time_to_expire();
+        let is_certain = is_expired && self.awake < self.min_time_to_expire();
         let is_longest = asleep > self.late.max(self.remote());
         let is_cause = asleep >= self.heartbeat_interval() && (is_certain || is_longest);
         is_cause.then_some(Verdict { cause: LossCause::MachineSuspended { asleep }, is_certain })
@@ -132,7 +131,7 @@ impl Silence {
 
     /// Returns the part that the servers or the network have caused.
     fn remote(&self) -> Duration {
-        self.total.saturating_sub(self.late).saturating_sub(self.heartbeat_interval())
+        self.awake.saturating_sub(self.late).saturating_sub(self.heartbeat_interval())
     }
 
     /// This much silence is normal.
@@ -149,5 +148,5 @@ impl Silence {
 /// Returns whether an event loop that ran `late` explains most of the `silence`.
 #[cfg(feature = "recipes")]
 pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, timeout: Duration) -> bool {
-    Silence { total: silence, late, asleep: Duration::ZERO, timeout }.blame_stalled_program().is_some()
+    Silence { awake: silence, late, asleep: Duration::ZERO, timeout }.blame_stalled_program().is_some()
 }

@@ -1,7 +1,7 @@
 //! Applies the answer to a read to the [`Mirror`], a cache's in-memory copy of a tree.
 //!
 //! Suppose that the cache has read `/a`. If the answer has data, the mirror stores it, and may list
-//! the children next. After `NoNode`, it removes `/a`. After `NoAuth`, it records the error.
+//! the children in a *follow-up* read. `NoNode` removes `/a`, and `NoAuth` is recorded as an error.
 //!
 //! Answers arrive in request order, so each one replaces what is stored. That holds even if it
 //! shows an older state, because the servers may have been restored from a backup.
@@ -31,15 +31,17 @@ use super::{
 use crate::{client::Error, recipes::support::retry::trigger::NO_AUTH};
 
 impl Mirror {
-    /// Ignores the answer unless its read is in flight. Throughout this file, `pending` says what
-    /// was read, and `sent` says whether that read is outdated and what waits for it.
+    /// Ignores the answer unless its read is in flight. `pending` says what was read.
     pub(in crate::recipes::cache) fn handle_answer(&mut self, pending: PendingRead, answer: Answer) {
         let Some(sent) = self.pending_reads.end_flight(&pending) else { return };
         if !self.is_conclusive(&pending, &answer, &sent) {
-            return self.retry_read(&pending, &answer);
+            self.retry_read(&pending, &answer);
+            self.update_removals();
+            return;
         }
         self.apply_answer(&pending, answer, &sent);
         self.finish_addition(&pending, &sent);
+        // Do this before the resync can end below, because removals may have to block it.
         self.update_removals();
 
         // Only a read sent during the current resync is sure to show the missed changes.
@@ -63,10 +65,9 @@ impl Mirror {
             // If the read was lost, the reconnect starts a new resync anyway.
             self.pending_reads.requeue(pending);
         }
-        self.update_removals();
     }
 
-    /// Applies the delayed removals whose wait is over.
+    /// Makes delayed removals block an ongoing resync, and applies those whose wait is over.
     fn update_removals(&mut self) {
         // A resync must not end while the cache still shows nodes that it knows are deleted.
         // Outside a resync, a delayed removal is normal, and leaves the cache up to date.
@@ -77,8 +78,8 @@ impl Mirror {
         self.advance_removals();
     }
 
-    /// Stops removals from waiting for an answered read. If the read must be resent and may still
-    /// add a node, it counts as a new addition.
+    /// Stops removals from waiting for an answered read. A resend that may still add a node counts
+    /// as a new addition, so that it does not prolong the current wait.
     fn finish_addition(&mut self, pending: &PendingRead, sent: &SentRead) {
         self.pending_reads.end_addition(pending);
         if sent.is_outdated && self.may_add_node(&pending.path, pending.read_kind) {
@@ -121,7 +122,7 @@ impl Mirror {
                 self.clear_error(path);
                 self.apply_child_list(path, &names, stat.as_ref(), sent);
             }
-            // The `exists` that `apply_absence` queued for a missing root has found it, so load it.
+            // A `Presence` read (`exists`) has found the missing root, so load it.
             Answer::Present => self.pending_reads.queue_follow_up(path.clone(), self.first_read_kind(path), sent),
             Answer::Absent => {
                 self.clear_error(path);
@@ -148,8 +149,7 @@ impl Mirror {
     }
 
     fn apply_absence(&mut self, path: &Arc<str>, read_kind: ReadKind, sent: &SentRead) {
-        let delays_removal = sent.is_awaited;
-        if delays_removal {
+        if sent.is_awaited {
             // `/new` was to replace `/old`, but is gone too. A third node may have replaced it, so
             // let the removal of `/old` wait for later reads as well.
             self.pending_reads.additions.extend_wait();

@@ -10,6 +10,9 @@
 //! survives that, because it needs only its entry in the data table.
 //!
 //! A *carried* watch gets its events through a persistent or recursive one, its *carrier*.
+//!
+//! A path's `on_server` records which watches the server should have, each as a [`List`]: data,
+//! child, persistent or recursive. A *shared* path has several, including one of the last two.
 
 use super::{ReplayFrame, frame::FrameBuilder};
 use crate::{
@@ -29,9 +32,6 @@ pub(super) struct ReplayCursor {
     /// frame became full in the middle of the path.
     kinds_done: usize,
     round: Round,
-    /// Whether to visit only *shared* paths, which have a persistent watch and another kind. There,
-    /// one watch can replace another, so their order matters. Resending a throttled frame breaks
-    /// that order, and the session then sends the watches of these paths once more.
     only_shared_paths: bool,
 }
 
@@ -45,6 +45,8 @@ enum Round {
 }
 
 impl ReplayCursor {
+    /// Starts the extra replay after a throttled frame. That frame is resent out of order, so on a
+    /// shared path its watch may replace another.
     pub(super) fn over_shared_paths() -> Self {
         Self { only_shared_paths: true, ..Self::default() }
     }
@@ -109,12 +111,13 @@ impl<W: Clone> Registry<W> {
         frame.finish(since)
     }
 
-    /// Returns the kinds to send now, and updates the `carried` flags of the path's watches.
+    /// Returns the kinds to send in this round.
     fn prepare_path(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> KindSet {
         if cursor.only_shared_paths && !self.is_shared(path) {
             return KindSet::EMPTY;
         }
         let needed = self.needed_kinds(path);
+        // The server will have the `needed` kinds, so these decide which watches are carried.
         self.slots.recompute_carried(&mut self.paths.get_mut(path).watches, |watch| can_carry(needed, watch.kind));
         match cursor.round {
             Round::First | Round::FirstOfTwo => cursor.postpone_conflicting_child_watch(needed),
@@ -124,14 +127,13 @@ impl<W: Clone> Registry<W> {
 
     /// Returns only the child watch, if the path needs one and the server may lack it.
     fn second_round_kinds(&self, path: PathKey, needed: KindSet) -> KindSet {
+        // Covers a postponed child watch whose recursive watch was dropped between the rounds.
         let is_missing = !self.paths.get(path).on_server.contains(List::Child);
         let may_be_replaced = needed.contains(WatchKind::PersistentRecursive);
         let should_send = needed.contains(WatchKind::Child) && (is_missing || may_be_replaced);
         if should_send { KindSet::of(WatchKind::Child) } else { KindSet::EMPTY }
     }
 
-    /// Returns whether the path belongs in several of the server's watch lists (data, child,
-    /// persistent, recursive), including one of the last two.
     fn is_shared(&self, path: PathKey) -> bool {
         let watches = self.one_watch_per_kind_and_state(path);
         let lists = watches.fold(self.paths.get(path).on_server, |lists, watch| lists.with(List::of(watch.kind)));
