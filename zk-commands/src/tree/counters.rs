@@ -221,7 +221,7 @@ impl LagFinder {
     }
 
     /// Like [`visit`](Self::visit), for a node whose copy does not exist yet.
-    pub(crate) fn visit_uncopied(&mut self, path: &str, source: &Stat) {
+    pub(crate) fn visit_before_copy(&mut self, path: &str, source: &Stat) {
         self.visit(path, source, None);
     }
 

@@ -43,9 +43,9 @@ const MAX_PARENTS: usize = 2;
 pub(crate) enum SearchScope {
     #[default]
     Nowhere,
-    /// All released nodes had tagged names, and one of these parents.
+    /// All released nodes had a tag, and one of these parents.
     Below(Vec<String>),
-    /// There were too many parents, or a node had no tagged name.
+    /// There were too many parents, or a node had no tag.
     Anywhere,
 }
 

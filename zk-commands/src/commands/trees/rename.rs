@@ -152,7 +152,7 @@ impl Mv {
             }
             progress.step();
             let copy_path = rebase(&path, from, target.path);
-            lag_finder.visit_uncopied(&copy_path, &content.node.stat);
+            lag_finder.visit_before_copy(&copy_path, &content.node.stat);
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy_path))?;
         }

@@ -64,18 +64,18 @@ impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
 ///
 /// The periodic checks start only after the first removal. Its requests are queued behind the
 /// write, so by then the client knows whether the write was lost and can arrive late.
-pub(crate) struct RemoveNowAndIfRecreated<R> {
+pub(crate) struct RepeatIfRecreated<R> {
     node: R,
     tracker: LateWriteTracker,
 }
 
-impl<R> RemoveNowAndIfRecreated<R> {
+impl<R> RepeatIfRecreated<R> {
     pub(crate) fn new(node: R, tracker: LateWriteTracker) -> Self {
         Self { node, tracker }
     }
 }
 
-impl<R: Removable + Clone> Removable for RemoveNowAndIfRecreated<R> {
+impl<R: Removable + Clone> Removable for RepeatIfRecreated<R> {
     fn path(&self) -> String {
         self.node.path()
     }

@@ -107,7 +107,7 @@ impl PendingReads {
         may_add_node: bool,
     ) {
         let index = self.table.find_or_insert(path, read_kind);
-        self.table.schedule(index);
+        self.table.queue_or_mark_outdated(index);
         let Some(entry) = self.table.at(index) else { return };
         let was_deleted = entry.expected == Expected::Deleted;
         entry.expected = expected;
@@ -128,7 +128,7 @@ impl PendingReads {
         let Some(entry) = self.table.at(index) else { return };
         entry.block_resync(&mut self.resync_blockers);
         entry.expected = expected;
-        self.table.schedule(index);
+        self.table.queue_or_mark_outdated(index);
     }
 
     /// Queues a read that the reply to `cause` has triggered.
@@ -148,7 +148,7 @@ impl PendingReads {
         // If the same read is in flight, its reply is recent enough, unless it predates the resync.
         let is_already_sent = entry.sent.is_some_and(|sent| sent.resync_id == self.resync_id);
         if !is_already_sent {
-            self.table.schedule(index);
+            self.table.queue_or_mark_outdated(index);
         }
     }
 
@@ -216,7 +216,7 @@ impl PendingReads {
     }
 
     pub(super) fn requeue(&mut self, pending: &PendingRead) {
-        self.table.schedule(pending.index);
+        self.table.queue_or_mark_outdated(pending.index);
     }
 
     /// Keeps the entry if it is queued again, or if the resync still needs a newer reply.

@@ -89,7 +89,7 @@ impl ReadTable {
     }
 
     /// Queues a read. If it is in flight, marks it as outdated, to be resent after its reply.
-    pub(super) fn schedule(&mut self, index: u32) {
+    pub(super) fn queue_or_mark_outdated(&mut self, index: u32) {
         let Some(entry) = self.at(index) else { return };
         if let Some(sent) = &mut entry.sent {
             sent.is_outdated = true;

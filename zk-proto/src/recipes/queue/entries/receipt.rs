@@ -16,7 +16,7 @@ use crate::{
     code::CreateMode,
     recipes::support::{
         cleanup::{child, create_removable, remove_in_background},
-        late_nodes::RemoveNowAndIfRecreated,
+        late_nodes::RepeatIfRecreated,
         lost_write::LateWriteTracker,
         node_to_delete::NodeToDelete,
         session::exists_after_sync,
@@ -107,7 +107,7 @@ impl Drop for Receipt {
             OnDrop::Delete => {
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
                 // A transaction that is still in flight may yet stall, and arrive after the delete.
-                let removal = RemoveNowAndIfRecreated::new(receipt, self.tracker);
+                let removal = RepeatIfRecreated::new(receipt, self.tracker);
                 // If a stall is already known, wait it out, so that the late copy fails.
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
@@ -115,7 +115,7 @@ impl Drop for Receipt {
                 // Do not wait, because no consumer can get the item until it is put back. If a late
                 // copy creates the receipt afterwards, `put_back` runs again.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                remove_in_background(client, session, RemoveNowAndIfRecreated::new(put_back, self.tracker));
+                remove_in_background(client, session, RepeatIfRecreated::new(put_back, self.tracker));
             }
         }
     }

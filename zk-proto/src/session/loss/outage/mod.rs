@@ -27,7 +27,7 @@ use crate::{
 pub(super) struct Outage<'a> {
     lost_link: &'a LostLink,
     /// The failed dials, grouped by server and by how they failed.
-    failures: Vec<FailedDials<'a>>,
+    failure_groups: Vec<FailedDials<'a>>,
     has_reconnected: bool,
     /// The time since the disconnect.
     lasted: Duration,
@@ -45,7 +45,7 @@ impl<'a> Outage<'a> {
             |failure: &FailedDials<'_>| !matches!(failure.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
             lost_link: lost,
-            failures: FailedDials::since(facts, lost).filter(is_relevant).collect(),
+            failure_groups: FailedDials::since(facts, lost).filter(is_relevant).collect(),
             has_reconnected: end.is_none() && lost.is_outage_over,
             lasted: until.saturating_since(lost.at),
             initial_silence: match lost.reason {
@@ -56,12 +56,12 @@ impl<'a> Outage<'a> {
     }
 
     pub(super) fn diagnose(&self, facts: &[Fact], until: Instant) -> Verdict {
-        if self.failures.is_empty() || self.is_limited_to_lost_server() {
+        if self.failure_groups.is_empty() || self.is_limited_to_lost_server() {
             return self.blame_lost_connection();
         }
         // If just one handshake was closed before the reconnect, it probably has the same cause as
         // the disconnect. The verdict is uncertain, because a brief election looks the same.
-        let is_single_closed_handshake = self.closed_or_leaderless_count() == 1 && self.failures.len() == 1;
+        let is_single_closed_handshake = self.closed_or_leaderless_count() == 1 && self.failure_groups.len() == 1;
         if self.has_reconnected && is_single_closed_handshake {
             return Verdict::likely(self.blame_lost_connection().cause);
         }
@@ -82,7 +82,8 @@ impl<'a> Outage<'a> {
     /// Returns whether the client has reconnected, and all failed dials went to the server that it
     /// had lost. If there are other servers, such dials say nothing about the ensemble.
     fn is_limited_to_lost_server(&self) -> bool {
-        let no_other_failed = self.failures.iter().all(|failure| failure.server.same_place(&self.lost_link.server));
+        let no_other_failed =
+            self.failure_groups.iter().all(|failure| failure.server.same_place(&self.lost_link.server));
         self.has_reconnected && no_other_failed && self.lost_link.server_count > 1
     }
 
@@ -119,7 +120,7 @@ impl<'a> Outage<'a> {
     fn blame_silence(&self, server: Server, silent: Duration) -> Verdict {
         let accepts_connections =
             self.failed_with(Obstacle::Slow(Stage::Handshake)).any(|failure| failure.server.same_place(&server));
-        if self.has_lost_packets() && !accepts_connections {
+        if self.was_link_cut_off() && !accepts_connections {
             return Verdict::certain(LossCause::ServerUnreachable { server, silent });
         }
         let has_acked_all = self.lost_link.delivery.is_some_and(|delivery| delivery.is_complete());
@@ -127,12 +128,12 @@ impl<'a> Outage<'a> {
     }
 
     /// Returns whether TCP's counters, if known, show retransmissions and unacknowledged bytes.
-    fn has_lost_packets(&self) -> bool {
+    fn was_link_cut_off(&self) -> bool {
         self.lost_link.delivery.is_some_and(|delivery| delivery.is_cut_off())
     }
 
     fn failed_with(&self, obstacle: Obstacle) -> impl Iterator<Item = &FailedDials<'a>> {
-        self.failures.iter().filter(move |failure| failure.obstacle == obstacle)
+        self.failure_groups.iter().filter(move |failure| failure.obstacle == obstacle)
     }
 
     fn any_failed_with(&self, obstacle: Obstacle) -> bool {
@@ -140,11 +141,11 @@ impl<'a> Outage<'a> {
     }
 
     fn all_failures_prove(&self, obstacle: Obstacle) -> bool {
-        self.failures.iter().all(|failure| failure.obstacle == obstacle && failure.is_proven)
+        self.failure_groups.iter().all(|failure| failure.obstacle == obstacle && failure.is_proven)
     }
 
-    fn has_tried_all_servers(&self) -> bool {
-        count_distinct(self.failures.iter().map(|failure| failure.server)) >= self.lost_link.server_count
+    fn have_all_servers_failed(&self) -> bool {
+        count_distinct(self.failure_groups.iter().map(|failure| failure.server)) >= self.lost_link.server_count
     }
 
     fn count(&self, obstacle: Obstacle) -> usize {
@@ -157,7 +158,7 @@ impl<'a> Outage<'a> {
     }
 
     fn slow_time(&self) -> Duration {
-        let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
+        let slow = self.failure_groups.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
         slow.map(|failure| failure.total_time).sum()
     }
 

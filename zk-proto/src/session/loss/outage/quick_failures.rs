@@ -15,7 +15,7 @@ use crate::session::loss::{
 impl Outage<'_> {
     /// Applies if an explicit error is the most frequent failure.
     pub(super) fn blame_explicit_error(&self) -> Option<Verdict> {
-        let errors = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Error(_)));
+        let errors = self.failure_groups.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Error(_)));
         let commonest = errors.max_by_key(|failure| self.count(failure.obstacle))?;
         let Obstacle::Error(error_source) = commonest.obstacle else { return None };
         let closed_or_refused = self.closed_or_leaderless_count() + self.count(Obstacle::Refused);
@@ -27,7 +27,7 @@ impl Outage<'_> {
         }
         // A server that never failed may have been reachable all along, so the errors do not
         // explain the outage. Report why the original connection broke instead.
-        if self.has_reconnected && !self.has_tried_all_servers() {
+        if self.has_reconnected && !self.have_all_servers_failed() {
             return Some(self.blame_lost_connection());
         }
         // Certain only if every dial failed in this way, and none has another explanation.

@@ -45,7 +45,7 @@ impl Outage<'_> {
     /// Returns whether dials found every server unreachable. That proves nothing if there is only
     /// one, because its host may be down.
     fn dials_prove_network_loss(&self) -> bool {
-        let are_all_unreachable = self.all_failures_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
+        let are_all_unreachable = self.all_failures_prove(Obstacle::Unreachable) && self.have_all_servers_failed();
         are_all_unreachable && self.lost_link.server_count > 1 && !self.host_seems_up()
     }
 
@@ -60,7 +60,7 @@ impl Outage<'_> {
         let proven = self.failed_with(Obstacle::Unreachable).filter(|failure| failure.is_proven);
         let unreachable_servers = count_distinct(proven.map(|failure| failure.server).chain([&self.lost_link.server]));
         let are_all_unreachable = unreachable_servers >= self.lost_link.server_count;
-        self.has_lost_packets() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
+        self.was_link_cut_off() && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
     }
 
     /// Blames the server or stage whose slow dials took longest, in an outage up to `until`. This
@@ -68,7 +68,7 @@ impl Outage<'_> {
     pub(super) fn blame_slow_stage(&self, until: Instant) -> Verdict {
         let lost_link = self.lost_link;
         let has_link_timed_out = !self.initial_silence.is_zero();
-        let slow = self.failures.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
+        let slow = self.failure_groups.iter().filter(|failure| matches!(failure.obstacle, Obstacle::Slow(_)));
         let slowest = slow.max_by_key(|failure| failure.total_time);
         let Some(&FailedDials { server, obstacle: Obstacle::Slow(stage), total_time, .. }) = slowest else {
             // No dial was slow, so the only timeout left to blame is that of the lost connection.
