@@ -5,6 +5,7 @@ use core::marker::PhantomData;
 
 use crate::{code::WatcherType, request::WatchKind, session::WatchedEventKind};
 
+/// Five kinds of watch need only four lists, because `Data` and `Exist` watches share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum List {
     Data,
@@ -54,16 +55,17 @@ pub(super) fn persistent_kinds(lists: ListSet) -> KindSet {
 
 /// Returns whether the existing watches on a path (`kinds`) can *carry* a further watch of `kind`:
 /// supply its events, so that it needs no entry of its own on the server.
-///
-/// Before 3.9, a recursive watch replaces a persistent one (ZOOKEEPER-4466). It does not report
-/// changes to children that the session may not read.
 pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
     let persistent = kinds.contains(WatchKind::Persistent);
     let recursive = kinds.contains(WatchKind::PersistentRecursive);
     match kind {
         WatchKind::Data | WatchKind::Exist => recursive || persistent,
+        // A recursive watch gets no events for children that the session may not read, so it cannot
+        // carry a child watch. Nor can a persistent watch beside a recursive one: a server before
+        // 3.9 keeps only one of the two (ZOOKEEPER-4466).
         WatchKind::Child => persistent && !recursive,
-        // For this kind, the session adds the missing child events (`child_tracking`).
+        // Such a server leaves no choice here. So the session detects changes of unreadable
+        // children with extra requests: see the module `child_tracking`.
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }

@@ -156,6 +156,8 @@ impl Report<'_> {
     /// Returns whether to suspect a `tokio::spawn` task that kept running although its simulated
     /// process was paused or had crashed.
     fn suspects_outliving_task(&self, cause: &FailureCause) -> bool {
+        // If the client had not recovered, the test has probably checked its result too early. A
+        // panic in a spawned task can have either cause, so the report then gives both hints.
         let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
         let has_probably_checked_too_early = self.fault_to_wait_out(cause).is_some() && !has_task_panicked;
         if has_probably_checked_too_early {
@@ -187,6 +189,7 @@ impl Report<'_> {
 
     /// Reports a run that differed from its baseline before its fault.
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
+        // A run has at most two faults.
         let baseline =
             if self.run.plan.injections.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
@@ -314,7 +317,7 @@ fn outcome(step: &Step) -> String {
         // The recorded outcome already describes these.
         Fault::Lost | Fault::Throttled => return step.outcome.clone(),
         Fault::Slow if injection.variant == Variant::AfterRequest => "the reply is delayed",
-        // The step still happens later, so "not applied" or "not delivered" would be wrong.
+        // The step still happens later, so it gets none of the prefixes below.
         Fault::Slow => return "delayed".to_owned(),
         Fault::Cut => "connection cut",
         Fault::Expired => "cut off until the session has expired",

@@ -16,6 +16,12 @@ use crate::{
     },
 };
 
+/// Why no entry can be taken now.
+pub(super) enum Unavailable {
+    QueueIsEmpty,
+    FirstIsDueIn(Duration),
+}
+
 impl Store {
     pub(super) async fn take_or_wait_uncached(
         &self,
@@ -31,31 +37,33 @@ impl Store {
             Search::Taken(taken) => return Ok(NextStep::Return(taken)),
             Search::TimedOut => return Ok(NextStep::ReturnNothing),
             Search::ListAgain => return Ok(NextStep::Retry),
-            Search::NoneDue(until_due) => until_due,
+            Search::NoneDue(Unavailable::QueueIsEmpty) => None,
+            Search::NoneDue(Unavailable::FirstIsDueIn(time)) => Some(time),
         };
         self.wait_until_changed_or_due(watcher.changed(), until_due, limit).await
     }
 
-    /// Takes one of the entries `names`, which were listed in `session`. `NoneDue` holds the time
-    /// until the first entry is due, or `None` for an empty queue.
+    /// Takes one of the entries `names`, which were listed in `session`.
     pub(super) async fn take_from_child_list(
         &self,
         session: SessionId,
         names: impl Iterator<Item = &str>,
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
-    ) -> Result<Search<Option<Duration>>, Error> {
+    ) -> Result<Search<Unavailable>, Error> {
         let entries = self.name_format.parse_sorted(names);
         // If the queue has become long, later takes use a cached list.
         self.list_cache.set_listed_length(entries.len(), self.cache_list_above);
-        let until_first_due = entries.first().map(|first| options.until_due(first));
-        if until_first_due != Some(Duration::ZERO) {
-            return Ok(Search::NoneDue(until_first_due));
+        let Some(first) = entries.first() else { return Ok(Search::NoneDue(Unavailable::QueueIsEmpty)) };
+        let until_due = options.until_due(first);
+        if !until_due.is_zero() {
+            return Ok(Search::NoneDue(Unavailable::FirstIsDueIn(until_due)));
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         // Start at a random entry near the head, so that consumers collide less often.
         for entry in with_random_start(&self.client, &entries[..due_count], options.head_candidates) {
-            // This snapshot cannot show a new, more urgent entry, so `Overtaken` never occurs.
+            // `take_entry` asks this whether a more urgent entry has arrived, and if so returns
+            // `Overtaken`. Only a cached list can learn of that during a take.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
@@ -71,9 +79,15 @@ impl Store {
         Ok(Search::ListAgain)
     }
 
+    /// Another consumer has taken a listed entry, so the list is stale. Returns whether to list
+    /// again, instead of trying the next entry.
     fn should_replace_stale_list(&self, session: SessionId) -> bool {
-        // With priorities or delays, a new entry may come first. A long queue needs the cache, or
-        // this consumer could fall behind: each entry that others took costs it a round trip.
-        self.name_format.is_ranked() || self.list_cache.will_start_caching(session)
+        // With priorities or delays, an entry that was put since the listing may come first.
+        if self.name_format.is_ranked() {
+            return true;
+        }
+        // In a long queue, this consumer could fall behind, because each entry that is gone costs
+        // it a round trip. Its next list is cached, and watch events remove such entries from it.
+        self.list_cache.will_start_caching(session)
     }
 }
