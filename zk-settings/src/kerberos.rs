@@ -45,8 +45,8 @@ pub struct KerberosSettings {
     /// canonical name.
     #[serde(deserialize_with = "field::text")]
     pub server_realm: Option<String>,
-    /// Whether `HOST` is the canonical name. If false, `HOST` is the name in the connect string,
-    /// and the servers' realm defaults to the client's.
+    /// True is the same as unset. If false, `HOST` is the name in the connect string, and the
+    /// servers' realm defaults to the client's.
     #[serde(deserialize_with = "field::boolean")]
     pub canonicalize_host: Option<bool>,
 }

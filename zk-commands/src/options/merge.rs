@@ -1,7 +1,7 @@
 //! Merges the sources of client settings. From highest to lowest priority, they are:
 //!
-//! 1. In `zk shell` only: the options on the current line.
-//! 2. In `zk shell` only: the `--client-config` file on the current line.
+//! 1. In `zk shell` and `zk complete`: the options on the current line.
+//! 2. In `zk shell` and `zk complete`: the `--client-config` file on the current line.
 //! 3. The options that the process was started with.
 //! 4. Environment variables.
 //! 5. The Java client's files (`--client-config`, `--jaas`).

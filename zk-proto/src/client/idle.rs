@@ -12,7 +12,7 @@
 //! The cluster controls them through [`Idling`], in three ways:
 //!
 //! * It skips heartbeats while the client is idle.
-//! * It suspends syncs and rechecks. Once an ACL denies a read, they run until the test ends.
+//! * It suspends syncs and rechecks. Once any ACL restricts reading, they run until the test ends.
 //! * It identifies syncs and rechecks, so as to inject no faults into them: the test might end
 //!   before the client has recovered.
 

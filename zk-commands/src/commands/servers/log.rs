@@ -24,7 +24,7 @@ use crate::{
 const AFTER_HELP: &str = "\
 Each change is a line: the time, the transaction, the session, the operation, and the previous state:
   2026-11-22T10:00:00.123Z 0x1f 0x1000a3b2c4d0000 delete /db, was \"host=db1\"
-If a change is part of a larger operation, the line names that in parentheses: multi, closeSession \
+If a change is part of a larger operation, the line names that in parentheses: multi, reconfig, closeSession \
 (the session of an ephemeral node was closed or has expired), or deleteContainer (by the servers, \
 session 0x0).
 

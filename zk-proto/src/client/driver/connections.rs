@@ -172,7 +172,8 @@ impl<D: Dialer> Connections<D> {
         }
     }
 
-    /// Starts an SRV lookup if one is due. Returns whether a lookup has ended.
+    /// Starts an SRV lookup if one is due, and passes its result to the machine. Returns whether a
+    /// lookup has ended.
     fn poll_service(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> bool {
         let Some(service) = &mut self.service else { return false };
         if service.next_lookup_at().is_some_and(|due| due <= now) {

@@ -5,8 +5,9 @@
 //! as held locks, count as lost a safety *margin* before that.
 //!
 //! A server may answer while it is cut off from the leader, so [`ConfirmedBy`] says which replies
-//! count. Normally all do. After a throttled periodic `sync`, the rule is `SyncOrWrite`. On a
-//! read-only server it is `Nothing`, unless the session exists only there.
+//! count. Normally all do, but on ClickHouse Keeper the rule is `PingOrWrite`. After a throttled
+//! periodic `sync`, the rule is `SyncOrWrite`. On a read-only server it is `Nothing`, unless the
+//! session exists only there.
 //!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:

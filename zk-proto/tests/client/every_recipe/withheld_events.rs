@@ -6,7 +6,8 @@
 //! `MAX_DETECTION_MS`. `assert_notices` starts a future, makes such a change, and asserts that the
 //! future still completes.
 //!
-//! The server imitates both ZooKeeper 3.8 and 3.9, because only 3.9 checks the ACL for `exists`.
+//! The server imitates both ZooKeeper 3.8 and 3.9, because only the in-memory 3.9 checks the ACL
+//! for `exists`.
 
 use super::{
     PrintOnPanic,

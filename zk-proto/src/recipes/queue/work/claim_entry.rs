@@ -16,8 +16,9 @@ use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
     ///
-    /// The caller must divert an item that was claimed too often: it would take `None` for a lost
-    /// race, and enlarge its next batch.
+    /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims), and divert such an
+    /// item. If this method did so and returned `None`, the caller would take that for a lost race,
+    /// and enlarge its next batch.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {

@@ -175,7 +175,8 @@ impl Actor {
     /// Hands a watcher to the `WatchSet`, which checks its events against `known`.
     ///
     /// For a one-shot watch, `known` has the zxids of the state that the read returned. For a
-    /// persistent watch, it has a `EventSequenceChecker`, which checks the whole sequence of events.
+    /// persistent watch, it has an `EventSequenceChecker`, which checks the whole sequence of
+    /// events.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }

@@ -84,8 +84,8 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     assert!(with_timeout(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
     let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
-    // Any write since `view` must make `compare_and_set` decline, even if the value stays the same.
-    // First, "a" is rewritten.
+    // Any write to an entry since `view` must make its `compare_and_set` decline, even if the value
+    // stays the same. First, "a" is rewritten.
     client.set_data("/settings/a", b"0").await.unwrap();
     // Second, "a/b" is recreated, so that even its version is the same as before.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
