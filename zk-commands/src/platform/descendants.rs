@@ -91,7 +91,8 @@ impl Descendants {
     /// Sends a signal to the command's own process group, after the command has ended.
     pub(crate) fn send_to_group(&mut self, command: Target, signal: StopSignal) {
         let Some(group) = command.own_group() else { return };
-        // Once all processes have ended, an unrelated group may get the same id.
+        // Once all processes of the group have ended, an unrelated group may get the same id. So
+        // send the signal only while a descendant is still running.
         if self.are_running(command) {
             _ = kill_process_group(group, signal.signal());
         }
@@ -120,6 +121,8 @@ impl Descendants {
             // The command itself, or an orphan that `zk` has adopted.
             let is_new_child = process.parent == own.id && !self.unrelated_children.contains(&process.identity());
             let is_daemon = process.session != own.session;
+            // A known descendant looks like a daemon if it has its own session and its parent has
+            // died. It still has to be stopped, so `known` overrides `is_daemon`.
             (is_new_child && !is_daemon) || self.known.contains(&process.identity())
         };
         let mut found = with_descendants(all, belongs_to_command);
@@ -171,11 +174,13 @@ pub(crate) fn wait_until_exited(child: &mut Child) {
 
 /// Blocks until `command` has exited, or an orphan cannot be reaped.
 fn reap_orphans_while_running(command: Pid) {
-    // While the command is running, a child that exits is an orphan.
+    // `wait_for_exit` does not say which child has exited. If the command is still running, that
+    // child is taken for an orphan, which stays a zombie until `zk` reaps it.
     while wait_for_exit(&WaitId::All).is_ok() && is_running(command) {
         let has_reaped = reap_children_except(command);
         if !has_reaped {
-            // `wait_for_exit` would report the same child again, in a busy loop.
+            // The child that has exited is still there, so `wait_for_exit` would report it again at
+            // once. Stop reaping, to avoid a busy loop.
             return;
         }
         // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.

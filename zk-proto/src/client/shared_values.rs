@@ -29,8 +29,8 @@ impl Client {
     /// Returns the value of this type that all handles of the client share. It is created when no
     /// caller has one.
     pub(crate) fn shared_value<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        // Dropping a value may call the client. So the closure returns all references that it has
-        // upgraded, and they are dropped after the lock is released.
+        // `with` locks the client. An upgraded `Arc` may become the last one, and dropping its
+        // value may call the client, which would deadlock. So drop them outside the closure.
         let (value, _upgraded) = self.session_ref.shared.with(|state, _| {
             let values = &mut state.recipes.shared_values;
             let upgraded = values.upgrade_all();

@@ -139,7 +139,7 @@ impl<A: Adapter> Suite<A> {
         let mut trials = Vec::new();
         let mut skipped = 0;
         // If ZooKeeper is not installed, a default run skips the settings with real servers. An
-        // explicit selection keeps them, so that they fail.
+        // explicit selection keeps them, so that a requested test fails instead of being skipped.
         let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
         for (setting, runner) in &self.settings {
             if skips_real && setting.kind() == ServerKind::Real {
@@ -165,10 +165,11 @@ impl<A: Adapter> Suite<A> {
         }
         let always_runs = match (setting, group.layer) {
             (Setting::Memory, Layer::Adapter | Layer::Core) => true,
-            // These settings test the adapter's own `Io`.
+            // These settings test the adapter's own `Io`, which no other adapter's run covers.
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
-            // One adapter is enough for recipes, which do no IO, and for real servers, which use
-            // the same sockets as in-memory ones.
+            // What remains of `Memory` is the recipes, which do no IO themselves. Real servers use
+            // the same sockets as in-memory ones. Neither depends on the adapter, so only the
+            // reference adapter always runs them.
             (Setting::Memory | Setting::Real, _) => self.is_reference,
             _ => false,
         };

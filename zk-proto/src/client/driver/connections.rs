@@ -187,7 +187,8 @@ impl<D: Dialer> Connections<D> {
         match service.poll(cx, now) {
             Poll::Pending => return false,
             Poll::Ready(Ok(servers)) => machine.handle_servers(servers, now),
-            // Only a link that waits for this lookup fails. Otherwise the old server list stays.
+            // A link that waits for this lookup has no server to dial, so it fails. A failed
+            // refresh just leaves the old server list in use.
             Poll::Ready(Err(error)) => {
                 if let Some(link) = self.link.as_mut().filter(|link| link.waits_for_service()) {
                     link.fail(machine, &DialError::Resolve(error), now);
@@ -197,7 +198,6 @@ impl<D: Dialer> Connections<D> {
         true
     }
 
-    /// Polls the lookups, and dials the addresses that were found.
     #[cold]
     fn dial_resolved_names(
         &mut self,
@@ -222,9 +222,9 @@ impl<D: Dialer> Connections<D> {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
                 Ok(Resolved { mut addresses, error }) => {
-                    // Each attempt starts at the next address.
                     rotate_for_attempt(&mut addresses, server);
-                    // A probe looks for a server that has come back, even at a silent address.
+                    // The link tries silent addresses last. A probe keeps the order, because it
+                    // looks for a server that has come back, perhaps at such an address.
                     if Some(connection.id) != probe_id {
                         self.silent_addresses.sort(&mut addresses, now);
                     }

@@ -46,7 +46,8 @@ impl<N: Network> PumpDialer<N> {
         // Store `now`, and the time limit of a `Next::Dial`, where the dial futures read them.
         self.connections.dialer.clock.begin_turn(now, &next);
 
-        // A pump with work may still have to close the stream that a new connection replaces.
+        // The old stream must be closed before a new connection replaces it. After `Next::Work`,
+        // the pump may not have closed it yet, so wait for a later turn.
         let may_start = !matches!(next, Next::Work);
         let wants_turn = may_start && self.start_wanted_connections(machine, now);
         let has_refused = self.refuse_plain_text(machine, now);
@@ -72,7 +73,7 @@ impl<N: Network> PumpDialer<N> {
         }
     }
 
-    /// Starts the connections that the machine wants. Returns whether the loop needs another turn.
+    /// Returns whether the loop needs another turn.
     fn start_wanted_connections(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
         let on_new_link = |_: &mut _| {};
         let Ok(has_started) = self.connections.reconcile(machine, now, on_new_link) else {
@@ -83,7 +84,6 @@ impl<N: Network> PumpDialer<N> {
     }
 
     fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
-        // The time at which a slow dial tries the next address.
         let next_address_at = self.connections.dialer.clock.next_address_at();
         earliest([lookup_deadline, next_address_at, self.connections.srv_refresh_at()])
     }

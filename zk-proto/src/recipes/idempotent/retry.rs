@@ -94,7 +94,6 @@ impl<'a> RetriedCall<'a> {
         Self { client, op: request.op(), path, limit }
     }
 
-    /// Creates the tracker, makes the first attempt, and passes both to `recover_if_lost`.
     pub(super) async fn run<O: Operation>(self, operation: O) -> Result<O::Output, Error> {
         with_late_write_tracker(
             self.client,
@@ -235,7 +234,7 @@ impl<'a> RetriedCall<'a> {
         // so a late copy would fail. A late create or delete could still succeed, once the program
         // has deleted or recreated the node.
         let would_late_write_fail = is_applied && self.op == OpCode::SetData;
-        // Waiting is always safe, so skip it only in the simplest case.
+        // Waiting is always safe, so skip it only in the simplest case: one counted disconnect.
         let can_skip_wait = would_late_write_fail && disconnects == 1;
         if !can_skip_wait {
             let has_waited = tracker.wait_out_stall(self.client).await;
@@ -253,7 +252,7 @@ impl<'a> RetriedCall<'a> {
                 None => Err(error),
                 // The node is gone, so nothing of the write remains either way.
                 Some(ErrorCode::NoNode) => Err(error),
-                // The server's error would wrongly promise that nothing was applied.
+                // The lost attempt may have been applied, but the resend's error would deny that.
                 Some(_) => Err(Error::Lost),
             },
         }

@@ -17,7 +17,7 @@
 //! watches, as 3.9 does.
 //!
 //! A recursive watch cannot carry a child watch, because it gets no events for unreadable children.
-//! For a persistent watch, the session detects those changes by the node's `cversion`.
+//! The last row has the same gap, so there the session also checks the node's `cversion`.
 
 use super::{
     PathKey, Registry, Stage, Watch, WatchId,
@@ -60,7 +60,7 @@ impl<W: Clone> Registry<W> {
             return WireMode::AsRequested;
         }
         if self.persistent_unsupported {
-            // A server before 3.6 will refuse the `addWatch` that is to set the carrier.
+            // A server before 3.6 will refuse the carrier, so this watch cannot rely on it.
             return WireMode::AsRequested;
         }
         match kind {

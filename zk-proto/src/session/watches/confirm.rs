@@ -69,7 +69,7 @@ impl<W: Clone> Registry<W> {
         FollowUp { unused: self.release_unused(path), missing }
     }
 
-    /// Records the watch of a read. Returns it if it must still be set, as its carrier is gone.
+    /// Records a read's watch. If its carrier is gone, returns the watch for the session to set.
     fn confirm_read(
         &mut self,
         id: WatchId,
@@ -124,7 +124,8 @@ impl<W: Clone> Registry<W> {
     fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<MissingWatch> {
         let replaces_child_watch = carrier == WatchKind::PersistentRecursive && !self.server_keeps_all_kinds;
         let is_now_carried = |watch: &Watch<W>| match watch.kind {
-            // A recursive watch cannot carry a child watch, and has replaced any earlier carrier.
+            // The recursive watch has replaced any earlier carrier, and cannot carry a child watch
+            // itself. So the child watch is no longer carried.
             WatchKind::Child if replaces_child_watch => false,
             kind => watch.carried || can_carry(KindSet::of(carrier), kind),
         };

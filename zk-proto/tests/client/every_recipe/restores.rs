@@ -131,7 +131,8 @@ fn check_exclusive(recipe: &Exclusive) {
         env.other_client.delete(&first.node()).await.unwrap();
         let second = env.expect_completes(second).await.unwrap();
         restore.apply(env, backup).await;
-        // Even if the node of `second` survives, the restored node of `first` is ahead of it.
+        // If the sessions survive, the restored node of `first` is ahead again, so `first` is the
+        // holder. Otherwise both nodes are gone. In either case, `second` has lost its hold.
         env.expect_lost(&*second).await;
         assert_eq!(first.reports_held(), restore.keeps_sessions);
         assert_eq!(first.write().await.is_ok(), restore.keeps_sessions);
@@ -252,7 +253,8 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
 
 /// Returns whether a recipe always uses the same path, given the paths of its first two nodes.
 fn is_fixed_path(first: &str, second: &str) -> bool {
-    // Two sequential nodes both get number 0 if the server deletes their empty parent in between.
+    // Equal paths are not proof. If the server deletes the empty parent between two sequential
+    // nodes, both get number 0. So a path with that number does not count as fixed.
     let is_sequential = first.ends_with("0000000000");
     first == second && !is_sequential
 }
@@ -349,7 +351,8 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
             env.other_client.create("/a", b"").await.unwrap();
             let lock = Lock::new(&env.client, "/a").unwrap().node_prefix("n_").unwrap();
             let backup = env.backup();
-            // Use up some zxids, so that the restored server starts well below the guard's zxid.
+            // The test will make a new node reuse the guard's zxid, but starting a new session uses
+            // up zxids first. These writes leave room for that between the backup and the guard.
             for _ in 0..5 {
                 env.other_client.set_data("/", b"").await.unwrap();
             }

@@ -149,8 +149,9 @@ fn start_tls_server(name: &str) -> TlsServer {
 fn each_tls_setting_overrides_lower_layers() {
     let tls = start_tls_server("layers");
     let (_server, plain) = in_memory();
-    // TLS is off by default, and has no option to turn it off. `whoami_for_each_layer_pair` skips
-    // an empty layer, so `options` holds the unrelated `--read-only`.
+    // No option turns TLS off: at that layer, "off" means that no TLS option is given. But
+    // `whoami_for_each_layer_pair` would skip an empty layer, so `options` holds the unrelated
+    // `--read-only` as a placeholder.
     let tls_off = Setting {
         options: "--read-only".into(),
         variables: "ZK_TLS=false".into(),
@@ -265,7 +266,7 @@ fn an_unknown_security_variable_is_named_before_any_connection() {
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
         run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
-    // "Not disabled" asks for TLS.
+    // "Not disabled" asks for TLS, so ignoring this variable could weaken security too.
     run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
     // Both variables are unknown. `ZK_AUTH_FILE` is harmless here, because `--auth` would override
     // it anyway. `ZK_TLSCA` is about TLS, so it is still an error.
@@ -306,7 +307,8 @@ fn a_trailing_newline_and_kubernetes_service_variables_are_ignored() {
         ("ZK_AUTH", "digest:bob:hunter2\n"),
         // Only the creator may read the node, so the reads below show which password was used.
         ("ZK_DEFAULT_ACL", "auth::cdrwa"),
-        // Kubernetes sets this for a service named `zk-tls`.
+        // This looks like a misspelled TLS setting. But Kubernetes sets it for any service named
+        // `zk-tls`, so it must not be an error.
         ("ZK_TLS_PORT", "tcp://a"),
     ];
 

@@ -63,7 +63,7 @@ pub(super) async fn read(client: &Client, path: &str, cached: Option<NodeState>)
     }
 }
 
-/// Compares the data's revision and the ACL's version, because a new ACL may deny the read.
+/// A new ACL may deny reading the cached data, so a new `aversion` counts as a change too.
 fn is_unchanged(stat: &Stat, cached_stat: &Stat) -> bool {
     Revision::of(stat) == Revision::of(cached_stat) && stat.aversion == cached_stat.aversion
 }

@@ -3,8 +3,8 @@
 //! Such servers close the handshake without a response, but so do servers without a quorum. If that
 //! persists, the client asks each server for its last zxid to tell the two apart.
 //!
-//! Each host name in the server list (`rotation`) counts as one server. But if the list has only
-//! one name, each of its addresses does.
+//! Each host name in the server list (`rotation`) counts as one server. But a sole name may stand
+//! for the whole ensemble, so each of its addresses then counts (`servers_per_name`).
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -49,6 +49,7 @@ impl<T, W: Clone> Session<T, W> {
         let rounds = closed.count as usize / self.rotation.len();
         let is_known_behind = closed.is_known_behind(&target, self.rotation.servers_per_name());
         let has_lasted_a_timeout = now.saturating_since(closed.since) >= self.timeout();
+        // A leader election closes handshakes too, but only briefly, so do not probe at once.
         if rounds >= MIN_ROUNDS && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
             self.start_probe(target, Question::LastZxid);
         }

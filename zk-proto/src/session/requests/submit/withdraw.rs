@@ -25,7 +25,7 @@ impl<T, W: Clone> Session<T, W> {
     pub fn withdraw(&mut self, request: RequestId) -> Option<T> {
         let can_withdraw = self.send_queue.get_mut(request).is_some_and(|entry| {
             let is_internal = matches!(entry.owner, Owner::Session(_));
-            // A request that awaits a resend may have been applied already.
+            // A request that awaits a resend may have been applied, so it cannot be withdrawn.
             entry.sent.is_none() && !is_internal
         });
         if !can_withdraw {
@@ -33,7 +33,6 @@ impl<T, W: Clone> Session<T, W> {
             return None;
         }
         let removed = self.cancel_if_queued(request)?;
-        // Lets the session prune the deadlines of finished requests.
         self.release_deadline(removed.has_timeout);
         // There is no tag if an earlier withdrawal or timeout has detached the request.
         let tag = removed.tag?;
@@ -91,7 +90,7 @@ impl<T, W: Clone> Session<T, W> {
         let has_timeout = core::mem::take(&mut entry.has_timeout);
         let tag = entry.detach_caller().tag;
         let detached = Removed { op: entry.op, tag, watch: None, has_timeout, sent: entry.sent.is_some() };
-        // There is nothing to remove from the server yet: the record stays until the reply.
+        // The watch is not on the server yet, so `give_up` returns no removal to send.
         self.watches.get_or_create().give_up(watch);
         Some(detached)
     }

@@ -45,8 +45,8 @@ enum Round {
 }
 
 impl ReplayCursor {
-    /// Starts the extra replay after a throttled frame. That frame is resent out of order, so on a
-    /// shared path its watch may replace another.
+    /// Starts an extra replay of the shared paths. A frame that the server has throttled is resent
+    /// late, so its watches may replace others there. This replay restores the order.
     pub(super) fn over_shared_paths() -> Self {
         Self { only_shared_paths: true, ..Self::default() }
     }
@@ -127,7 +127,8 @@ impl<W: Clone> Registry<W> {
 
     /// Returns only the child watch, if the path needs one and the server may lack it.
     fn second_round_kinds(&self, path: PathKey, needed: KindSet) -> KindSet {
-        // Covers a postponed child watch whose recursive watch was dropped between the rounds.
+        // If the recursive watch was dropped between the rounds, `may_be_replaced` is false, but
+        // the postponed child watch must still be sent.
         let is_missing = !self.paths.get(path).on_server.contains(List::Child);
         let may_be_replaced = needed.contains(WatchKind::PersistentRecursive);
         let should_send = needed.contains(WatchKind::Child) && (is_missing || may_be_replaced);
@@ -140,12 +141,11 @@ impl<W: Clone> Registry<W> {
         lists.overlaps(PERSISTENT_LISTS) && lists.len() > 1
     }
 
-    /// Returns the kinds of watches that a path needs on the server.
     fn needed_kinds(&self, path: PathKey) -> KindSet {
         let mut kinds = KindSet::EMPTY;
         let mut needs_carrier = false;
         for watch in self.one_watch_per_kind_and_state(path) {
-            // In the other stages, the request that sets the watch is still unanswered.
+            // Skip an unconfirmed watch, because its own request is still to set it.
             if watch.stage == Stage::Confirmed {
                 kinds.insert(watch.kind);
             }

@@ -115,7 +115,8 @@ impl Task {
     ) -> Option<G> {
         // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {}", roots.join(", ")));
-        // Records the paths and the start time, so that `check_error` can find the call's refusals.
+        // A refusal excuses an error only if it concerns this call. So record the paths and the
+        // start time now, for `check_error` below.
         let scope = self.call_scope(roots);
         let max_polls = match attempt {
             Attempt::Cancel(polls) => polls,
@@ -123,7 +124,8 @@ impl Task {
         };
         let no_guard_counter = match attempt {
             Attempt::Try => counter::TRY_GOT_NOTHING,
-            // A `Wait` ends with a guard or an error, so it is never counted.
+            // A `Wait` ends with a guard or an error, so its counter is never used. It is listed
+            // here only to complete the match.
             Attempt::Timeout(_) | Attempt::Wait => counter::TIMED_OUT,
             Attempt::Cancel(_) => counter::ACQUIRE_CANCELLED,
         };
@@ -136,6 +138,8 @@ impl Task {
                 self.count(counter::ACQUIRE_ENDED_WITH_SESSION)
             }
             Err(SemaphoreError::Client(error)) => self.check_error(&scope, &error),
+            // The other errors are specific to semaphores, such as a mismatched maximum. They fail
+            // the run, unless the client has already ended.
             Err(error) => self.require(self.has_client_ended(), || format!("acquiring fails: {error}")),
         }
         None
