@@ -1,4 +1,6 @@
-//! The suite that every adapter must pass, on tokio.
+//! Runs the conformance suite on tokio. An *adapter* provides the client's sockets and timers on
+//! one runtime. All adapters must pass the same scenarios, so `zk-testing` defines those, and this
+//! file only tells the suite how to run them on tokio.
 
 use std::{future::Future, pin::Pin, process::ExitCode};
 
@@ -42,7 +44,8 @@ fn main() -> ExitCode {
         .on_imitations()
         // Also test with I/O faults, such as reads and writes of a single byte.
         .through_io()
-        // Also run the scenarios that do not depend on the adapter: recipes, and real servers.
+        // The scenarios for recipes and real servers do not depend on the adapter. So by default
+        // only one adapter, the *reference*, runs them. Make tokio that adapter.
         .as_reference()
         .run()
 }

@@ -12,9 +12,10 @@
 //! The cluster controls them through [`Idling`], in three ways:
 //!
 //! * It skips heartbeats while the client is idle.
-//! * It suspends syncs and rechecks. Once any ACL restricts reading, they run until the test ends.
-//! * It identifies syncs and rechecks, so as to inject no faults into them: the test might end
-//!   before the client has recovered.
+//! * It suspends syncs and rechecks. Once an ACL restricts reading, a recipe could miss an event,
+//!   so the cluster resumes both for good.
+//! * It exempts syncs and rechecks from injected faults, because the test might end before the
+//!   client has recovered.
 
 use core::fmt;
 use std::sync::{Arc, Weak};

@@ -62,8 +62,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Runs before `input` is parsed. Restarts the silence timeout, discards the bytes of a skipped
-    /// reply, and restarts the frame timeout if the frame has made progress.
+    /// Restarts the timeouts and discards skipped bytes, before `input` is parsed.
     #[inline(always)]
     fn handle_new_bytes(&mut self, input: &mut BytesMut) {
         let now = self.now;
@@ -84,7 +83,7 @@ impl<T, W: Clone> Session<T, W> {
         let parts_received = if ready.skipping.is_none() {
             count_parts(input)
         } else {
-            // Discarded parts count too.
+            // `input` lacks the parts already discarded, so `count_parts` would miss them.
             ready.continue_skipping(input, contact, &mut self.stats)
         };
         let is_new_frame = !contact.is_in_frame();
@@ -172,7 +171,8 @@ impl<T> Ready<T> {
             // Bytes 4 to 7 of a frame are its xid.
             Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
                 let bundle_limit = limit.saturating_mul(oldest.requests_in_frame.into());
-                // Cap the product, but never go below the configured limit.
+                // An implausible length means that the peer does not speak ZooKeeper, so allow one
+                // only if the configured limit does.
                 bundle_limit.min(oversize::MAX_PLAUSIBLE_BYTES).max(limit)
             }
             _ => limit,

@@ -71,9 +71,9 @@ impl<'a> WritePlan<'a> {
         Ok(CheckedPlan { plan: self, counter_gaps, acls })
     }
 
-    /// Fails if the plan deletes a node, but not all of its children. This is separate from
-    /// `check`, because `zk mirror --follow` tolerates the remaining children, which may disappear
-    /// later.
+    /// Fails if the plan deletes a node but not all of its children, because the server would
+    /// refuse that delete. This is not part of `check`, because `zk mirror --follow` must continue
+    /// in that case: the remaining children may disappear later.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
         let parents = self.changes_by_parent().map_err(with_nothing_changed_note)?;
         for (path, stat) in &self.deletions {
@@ -110,7 +110,7 @@ impl<'a> WritePlan<'a> {
     /// node.
     fn check_quotas(&self, parents: &ChangesByParent) -> Result<(), Failure> {
         let growth = self.quota_growth();
-        // Only `zk mirror` and `zk mv` plan deletions.
+        // Only `zk mirror` and `zk mv` plan deletions, so deletions outside a mirror mean a move.
         let is_move = !self.write_options.is_mirror && !self.deletions.is_empty();
         growth.check().map_err(|mut failure| {
             if is_move {
@@ -164,8 +164,9 @@ impl<'a> WritePlan<'a> {
         let candidates = self.paths_needing_trial(parents);
         let suspects = self.narrow_down_in_batches(&candidates, parents)?;
 
-        // Each suspect gets its own trial. That tests `DELETE` on an existing child if possible,
-        // because a temporary child requires `CREATE`, which the plan may not need.
+        // A refused batch does not show all nodes that are at fault, so each of its nodes, the
+        // *suspects*, gets its own trial. Testing `DELETE` on a temporary child also requires
+        // `CREATE`, and could so deny a plan that only deletes. Use an existing child if possible.
         let node_ops = |path: &str| {
             let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
             let child = deleted_child.map_or(ChildToDelete::Temporary, ChildToDelete::Existing);
@@ -184,7 +185,8 @@ impl<'a> WritePlan<'a> {
                 (error @ ErrorCode::NoChildrenForEphemerals, Some(child)) => {
                     return Err(failure_at(self.session, child, Error::Server(error)));
                 }
-                // The server checks permissions first, so an error like `NotEmpty` is no denial.
+                // The server checks permissions first. So an operation that fails with an error
+                // such as `NotEmpty` has passed that check, and the node is not denied.
                 _ => {}
             }
         }

@@ -33,8 +33,8 @@ pub(super) enum Position<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TieBreak {
     ReadCzxids,
-    /// The first round has found no older tied node. If the second read the nodes too, each tied
-    /// waiter that leaves could force yet another round.
+    /// Skips the reads, because the contender has won the tie in the first round. Reading again
+    /// could find another tied node gone, and so force yet another round.
     AssumeOwnIsOldest,
 }
 

@@ -33,8 +33,8 @@ impl ProtectedCreate<'_> {
         // Exempts the search and the cleanup from the client's request timeout.
         let client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
-        // The node outlives its guard, so its GUID must lack the tag by which the client finds and
-        // deletes unguarded recipe nodes.
+        // Recipes tag their GUIDs, so that the client can delete tagged nodes that have no guard.
+        // This node must outlive its guard, so its GUID gets no tag.
         let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
 
         // The full path is unknown until the reply, so the guard finds the node by its prefix.
@@ -74,7 +74,6 @@ impl ProtectedCreate<'_> {
         // After an error the guard has been dropped, which removes any node of this call.
         let (guard, (path, stat)) = result?;
         self.handle_late_create(tracker, &guard, unique_name, &path).await;
-        // Disarm the guard, so that the node stays.
         guard.hand_over();
         Ok((path, stat))
     }

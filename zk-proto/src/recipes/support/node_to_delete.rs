@@ -21,8 +21,7 @@ use crate::{
     code::ErrorCode,
 };
 
-/// An ephemeral node that a recipe may have left on the server. The variants differ in how the
-/// client recognizes the node.
+/// An ephemeral node that a recipe may have left on the server.
 ///
 /// `ByCommonPrefix` and `ByZxid` rely on a [`NodeReservation`]. A reservation exists only in the
 /// client's memory, and tells the other tasks of this client that a node is in use. Only one can
@@ -96,8 +95,8 @@ impl NodeToDelete {
             Self::ByToken { path, token } => {
                 let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
-                // The token proves that this is the right node, even if another task has reserved
-                // it. In that case, a retry searches by the token again.
+                // If another task has reserved the node, `self` cannot become `ByZxid`. Delete the
+                // node anyway, because the token proves that it is the right one.
                 if let Some(reservation) = NodeReservation::new(client, session, created) {
                     *self = Self::by_zxid(client, path.clone(), reservation);
                 }

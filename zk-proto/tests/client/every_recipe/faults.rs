@@ -31,7 +31,7 @@ use crate::prelude::*;
 pub(super) fn check(name: &str, recipe: &Recipe) {
     // The setup of `leaving_a_double_barrier` fakes a second barrier member with a plain
     // `ensure_path`. Applied late, that write could recreate the member's node after its deletion.
-    // No recipe can prevent that.
+    // The failure would be the setup's and not the recipe's, so that entry skips the next script.
     let supports_late_writes = name != "leaving_a_double_barrier";
     if supports_late_writes {
         // This script gets only late writes. Those below get every kind of fault.
@@ -144,7 +144,8 @@ async fn keep_after_other_client(env: &TestEnv, keep: fn(&Client) -> Box<dyn Kee
     theirs.remove().await.unwrap();
     ours.remove().await.unwrap();
     env.wait_for_retries().await;
-    // The data of a kept node contains "mine".
+    // The test gives each kept node data that contains "mine". Both clients have removed their
+    // nodes, so any node with such data has leaked.
     let is_kept = |path: &&String| String::from_utf8_lossy(&env.data(path).unwrap()).contains("mine");
     assert_eq!(env.recipe_nodes().iter().find(is_kept), None);
 }
@@ -201,8 +202,8 @@ async fn wait_and_lose(env: &TestEnv, recipe: &Exclusive) {
     let rival_node = rival.node();
     let take = async {
         let holder = env.retry_once(async || (recipe.acquire)(&env.client).await).await;
-        // The rival's node must be gone, but ours may now have its path: all claims of a work
-        // queue's item have the same name.
+        // We hold now, so the rival's node must be gone. Its path may still exist if our node has
+        // taken it, as in a work queue, where all claims of an item have the same name.
         let has_reused_path = holder.node() == rival_node;
         assert!(has_reused_path || env.data(&rival_node).is_none(), "there are two holders");
         holder
@@ -260,7 +261,8 @@ async fn follow_changes(env: &TestEnv, recipe: &Watching) {
     }
     env.while_disconnected((recipe.write)(other, "third")).await;
     // The view reads again after the reconnect. If the fault refuses that read, the view backs off
-    // before it retries. Write "fourth" 1 ms into that back-off.
+    // before it retries. It must not miss a change in that time, so write "fourth" 1 ms into the
+    // back-off.
     client.connected().await.unwrap();
     env.sleep_ms(1).await;
     (recipe.write)(other, "fourth").await;

@@ -3,8 +3,10 @@
 //! A *revision* is one state of a node: its zxids, version and data. Each operation writes its own
 //! id as the data, so a revision's `value` identifies the writer. It is 0 if no operation wrote it.
 //!
-//! Three calls write data: `Create`, `Set`, and `Guarded`, which is a set under a lock. Only the
-//! last two raise the version, and `revisions_written` returns only their acknowledged results.
+//! Three calls write data: `Create`, `Set`, and `Guarded`, which is a set under a lock. A create
+//! leaves the version at 0, and each set adds one. So a node's final version is the number of
+//! applied sets. It must cover the acknowledged sets, which `revisions_written` returns, and may
+//! exceed their number only by writes with an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,8 +129,9 @@ fn check_against_writer(
     violations: &mut Vec<Violation>,
 ) {
     let Some(writer) = history.ops.get(&revision.value) else {
-        // The value 0 has no writer. In an unfinished history, the writer's record may not
-        // have arrived yet, because each client process reports separately.
+        // The history has no record of the writer. That is expected for the value 0, which no
+        // operation writes. It is also possible before the run ends: each client process reports
+        // separately, so the record may still arrive. Any other case is a violation.
         if revision.value != 0 && history.final_state.is_some() {
             violations.push(Violation::new(
                 "written by nobody",
@@ -139,7 +142,8 @@ fn check_against_writer(
         return;
     };
     let mut acked_writes = writer.revisions_written().filter(|(written, _)| *written == path);
-    // When `op` saw the revision, at the latest. An operation with a result always has an end.
+    // `op` saw the revision no later than its own end, so the write must have begun by then. The
+    // fallback is never used: `op` has a result, and therefore an end.
     let seen_at = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
     let what = if !written_paths(&writer.call).contains(&path) {
         // The data belongs to a different node, so `op` got the reply to another request.

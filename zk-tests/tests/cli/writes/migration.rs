@@ -44,6 +44,7 @@ fn sequence_numbers_continue_in_a_copy() {
             assert_eq!(zk.ok(&format!("create -s {copy}/log/e-")), format!("{copy}/log/e-0000000006\n"));
         }
         // The export had no counters, and `ids` has no child from which the import could infer one.
+        // So `/imported/ids` restarts at 0, and only the other two copies are checked.
         for copy in ["/mirrored", "/copied"] {
             assert_eq!(zk.ok(&format!("create -s {copy}/ids/id-")), format!("{copy}/ids/id-0000000006\n"));
         }
@@ -111,7 +112,8 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         on_keeper.run_with_stdin("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
 
         stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
-        // Because of those changes, `export` notes that an import does not restore data versions.
+        // Those sets have raised the child's data version. An import cannot restore versions, so
+        // `export` prints a note, which this call expects.
         let export = on_keeper.run("export --acl --no-counters /old").ok_with_version_note();
         zk.run_with_stdin("import /imported", export).ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
@@ -138,7 +140,8 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     let (new, on_new) = server_with_super_user_and_quotas();
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");
-    // Protect the quota. Without the permission `a`, this user cannot change the ACL back.
+    // Make the quota's node read-only, to give `mirror` an ACL to copy. The change is irreversible
+    // for this user, because the new ACL lacks the admin permission.
     zk.set_irreversible_acl("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
 

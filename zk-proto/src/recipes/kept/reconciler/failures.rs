@@ -79,7 +79,7 @@ impl Reconciler {
             (StepKind::Read, Some(ErrorCode::NoAuth)) if self.overwrites_foreign_data() => {
                 self.overwrite_unreadable_node();
             }
-            // ACL and quota errors also need intervention, but are retried as refusals.
+            // This must precede the next arm, which would not retry ACL and quota errors.
             _ if is_temporary_refusal(error) => self.handle_refusal(error, step, freshness),
             _ if needs_intervention(error) => self.fail_without_retry_timer(error),
             _ => self.fail_and_retry_later(error),
@@ -110,7 +110,8 @@ impl Reconciler {
     fn handle_refusal(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
         let node_exists = freshness == StatFreshness::Fresh && self.node.last_stat.is_some();
         if step == StepKind::Create && node_exists {
-            // The server checks permissions before existence, so it has refused a needless create.
+            // The server checks permissions before existence, so the refusal hides a `NodeExists`.
+            // The check has found the node, so continue with it.
             return self.act_on_last_stat();
         }
         self.publish_failure(error);

@@ -47,7 +47,7 @@ impl TimeLeft {
 
     fn share_among_servers(&self, candidate: Candidate) -> Duration {
         let Candidate { is_silent, silent_servers, servers } = candidate;
-        // Servers may expire the session late, so never let the budget reach 0.
+        // The session may outlive its budget, so even late attempts need enough time to succeed.
         let budget = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one to retry.
         let parts = servers.saturating_sub(silent_servers) + usize::from(silent_servers > 0) + 1;
@@ -61,7 +61,7 @@ impl TimeLeft {
     fn share_of_only_server(&self, needed_to_connect: Duration) -> Duration {
         let retry = MIN_ATTEMPT.of(self.timeout).max(needed_to_connect);
         let share = self.left.saturating_sub(retry * 3).max(retry);
-        // A session that was taken over from another process may have far less time left.
+        // A session taken over from another process may expire sooner than `left` says.
         self.cap_if_taken_over(share, MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER)
     }
 

@@ -20,12 +20,14 @@ use crate::{
 
 impl Outage<'_> {
     pub(super) fn blame_network(&self) -> Option<Verdict> {
-        // Without a route to the host, dials fail at once, so an unreachable time of 0 counts too.
+        // Without a route to the host, dials fail at once, so both times can be 0. That tie must
+        // not count as mostly slow.
         let is_mostly_slow = !self.slow_time().is_zero() && self.slow_time() >= self.unreachable_time();
         if !self.any_failed_with(Obstacle::Unreachable) || is_mostly_slow {
             return None;
         }
-        // TCP connects to a hung server also time out, once its accept queue is full.
+        // TCP connects also time out if a hung server's accept queue is full, so they do not
+        // implicate the network then.
         if self.is_server_hung() {
             return None;
         }

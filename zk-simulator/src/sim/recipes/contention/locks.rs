@@ -174,9 +174,9 @@ impl Worker<Locks> {
                 break;
             }
             match self.below(12) {
-                // An operator deletes the holder's node. `FIXED_PREFIX_LOCK` is exempt: the next
-                // holder's node might get the same name. This guard's transactions would then
-                // succeed again.
+                // An operator deletes the holder's node, which must make this guard's transactions
+                // fail. Under `FIXED_PREFIX_LOCK`, the next holder's node might get the same name
+                // and let them succeed again, so skip that lock.
                 0 if lock_path != FIXED_PREFIX_LOCK => _ = self.client.delete(path).await,
                 1 => self.revoke_own_lock(&guard).await,
                 // The transaction fails if the guard's node is gone. `None` accepts any version.
@@ -225,8 +225,9 @@ impl Worker<Locks> {
 /// Returns an older sibling that existed for the whole life of the node `own`. If there is one,
 /// `own` was never first in the queue, and must not have got the lock.
 ///
-/// Returns `None` if a server has withheld a watch event for `own` due to an ACL, because the
-/// waiter may then learn too late that its node was deleted.
+/// There is one exception. If an ACL has made a server withhold a watch event for `own`, the waiter
+/// may miss the deletion of its node, and take the lock out of turn. The client is not at fault
+/// then, so this returns `None`.
 fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
     let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);

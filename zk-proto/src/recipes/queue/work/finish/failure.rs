@@ -1,8 +1,8 @@
 //! Decides what to do after the [transaction](super::transaction) that finishes an item of a work
 //! queue has failed. An *entry* is the item's node.
 //!
-//! The failed operation gives the reason. `CHECK_CLAIM` checks only that the item's *claim*, an
-//! ephemeral node, exists. Another worker's claim may pass too.
+//! A worker reserves an item with a *claim*, an ephemeral node. `CHECK_CLAIM` checks only that a
+//! claim exists, not whose it is. So this worker may have lost its claim even if the check passes.
 
 use super::{
     ClaimedItem, Disposition, NextStep, Settled,
@@ -30,7 +30,7 @@ impl ClaimedItem<'_> {
             (DELETE_ENTRY, ErrorCode::BadVersion, _) => self.explain_changed_version().await.map(NextStep::Return),
             // The claim exists, but another client has deleted the item.
             (DELETE_ENTRY, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::Gone)),
-            // The node of the target queue is missing, so create it.
+            // The target queue does not exist.
             (CREATE_MOVED_ENTRY, ErrorCode::NoNode, Disposition::Move { to }) => {
                 self.store.ensure_path(to).await.map(|()| NextStep::Resend)
             }
@@ -47,8 +47,8 @@ impl ClaimedItem<'_> {
     ///
     /// When the server refuses to show the item or the claim, as an ACL may demand.
     async fn explain_changed_version(&self) -> Result<Settled, Error> {
-        // A new entry with the same name gives `false`.
         match self.store.entry_exists(self.item).await {
+            // The original entry (same `czxid`) exists, so another worker has claimed it.
             Ok(true) => Ok(Settled::ClaimLost),
             // The item is `Gone` if the claim is still held. Otherwise the claim is lost.
             Ok(false) => self.explain_missing_item().await,
