@@ -114,7 +114,9 @@ fn are_spare_voters_used_up(reports: &[ServerReport], members: &Members<'_>) -> 
     let configured_voters = members.voters();
     let voters = configured_voters.unwrap_or_else(|| probed_voters().count());
     let voters_down = probed_voters().filter(|report| report.session.is_err()).count();
-    // Five voters can spare two, and three can spare one. Two stop at the first failure.
+    // A majority must keep running, so five voters can spare two, and three can spare one. One or
+    // two voters can spare none: their first failure already stops the ensemble, so a warning about
+    // the next failure would be wrong.
     let spare_voters = voters.saturating_sub(1) / 2;
     spare_voters > 0 && voters_down >= spare_voters
 }
@@ -189,11 +191,11 @@ fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &m
 }
 
 /// Compares the clocks of all servers and this machine, and reports the largest difference if it
-/// reaches `CLOCKS_APART_MS`. Each offset (`ahead_ms`) has a measurement error (`error_ms`), which
-/// is deducted.
+/// reaches `CLOCKS_APART_MS`.
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let of_server = |report: &ServerReport| Some((report.server.to_string(), report.clock?));
-    // `leader_clock` comes from the `ctime` of a node that `zk doctor` has created.
+    // The leader sets the `ctime` of every node. So if `zk doctor` has created a node, it knows the
+    // leader's clock too, whichever server it was connected to.
     let leader = |report: &ServerReport| Some(("the leader".to_string(), report.session.as_ref().ok()?.leader_clock?));
     let mut clocks: Vec<_> = reports.iter().filter_map(of_server).collect();
     clocks.extend(reports.iter().find_map(leader));
@@ -201,6 +203,8 @@ fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let Some((earliest_name, earliest)) = clocks.iter().min_by_key(|(_, clock)| clock.ahead_ms) else { return };
     let Some((latest_name, latest)) = clocks.iter().max_by_key(|(_, clock)| clock.ahead_ms) else { return };
     let apart = latest.ahead_ms - earliest.ahead_ms;
+    // Each offset may be wrong by its `error_ms`. Deduct both errors, so that an imprecise
+    // measurement alone causes no finding.
     if apart - earliest.error_ms - latest.error_ms >= CLOCKS_APART_MS {
         let apart = ShortDuration(Duration::from_millis(apart.unsigned_abs()));
         let text = format!("the clock of {latest_name} is {apart} ahead of that of {earliest_name}");
@@ -248,10 +252,12 @@ fn check_connect_string(reports: &[ServerReport], findings: &mut Vec<Finding>) {
         findings.push(finding(Severity::Note, "single-server", Some(&reports[0].server), text, advice));
     }
     let Some(voters) = Members::of(reports).voters() else { return };
-    // One name can resolve to the addresses of all servers.
+    // One host name can resolve to the addresses of all servers, so count addresses, not names. A
+    // name whose addresses are unknown counts as one.
     let addresses: usize =
         reports.iter().map(|report| report.timings.as_ref().map_or(1, |timings| timings.addresses)).sum();
     if addresses < voters {
+        // With a single address, clients have no other server to fail over to.
         let severity = if addresses == 1 { Severity::Risk } else { Severity::Note };
         let text = format!(
             "{voters} servers vote, but the connect string only contains {addresses}: clients cannot use the others"

@@ -139,8 +139,8 @@ fn loading_caches_and_a_walk_delay_a_call_by_about_one_window() {
 
         for _ in 0..10 {
             let took = timed(&env, env.client.exists("/")).await;
-            // The window is the minimum of 32 reads plus 62 recent ones, which
-            // take 1 s. The whole backlog takes 30 s or more.
+            // The caches and the walk have at least 30 s of reads to do, but the call should wait
+            // only behind one window of them. That is 32 + 62 reads, which take about 1 s.
             assert!(took <= SECOND * 3 / 2, "{took:?}");
         }
 
@@ -227,8 +227,9 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
 
 // Requests that lose their connection
 
-/// A huge reply may itself cause a disconnect. So before the client resends a lost `multi_read`, it
-/// checks the sizes of the nodes.
+/// A huge reply may itself cause a disconnect, and resending its request would cause another. So
+/// the client first checks the sizes of a lost `multi_read`'s nodes, and fails the call if the
+/// reply would be huge.
 #[test]
 fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
     run(async |env| {
@@ -298,8 +299,9 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
 
 // Bulk writes
 //
-// Servers keep a fixed number of recent transactions in memory. To lower their average size,
-// `BulkWrites` follows large transactions with *padding*: tiny transactions of a single `check`.
+// Servers keep a fixed number of recent transactions in memory, so a run of large ones takes much
+// of their heap. To lower the average size, `BulkWrites` follows large transactions with *padding*:
+// tiny transactions of a single `check`.
 
 /// A `check` needs read permission, and a refused one would appear as a failure in the server's
 /// audit log. So the padding must check a node that every user may read.

@@ -203,11 +203,13 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_while_hidden()
 
             env.change_without_events(change).await;
             assert_eq!(cache.children("/app"), ["0", "1", "2"], "the events were withheld");
-            // The cache knows four nodes: `/app` and its three children.
+            // The cache has only four nodes to check, `/app` and its three children, so it must
+            // find all changes within `MAX_DETECTION_MS`.
             env.sleep_ms(MAX_DETECTION_MS).await;
 
             assert_current(&cache, env);
-            // The watches must work again too: `DELIVERY_MS` is too short to rely on a check.
+            // The watches must work again too. The next sleep is far shorter than a check interval,
+            // so the cache needs events to learn of these two changes in time.
             env.other_client.set_data("/app/0", b"newer").await.unwrap();
             env.other_client.create("/app/4", b"").await.unwrap();
             env.sleep_ms(DELIVERY_MS).await;
@@ -416,8 +418,9 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
-    // Unlike the default, an explicit `recheck_interval` allows up to 32 checks per interval. The
-    // ranges leave some slack below these limits for 10 s:
+    // By default, a client sends one check per interval. If the program sets `recheck_interval`,
+    // the client may send up to 32. The test counts checks for 10 s, so each expected range ends at
+    // the following maximum, and leaves some slack below it:
     // * `None` turns the checks off.
     // * 8 s allows 32 × 10 / 8 = 40.
     // * Zero is raised to 100 ms, which allows 32 × 100 = 3,200.

@@ -63,7 +63,8 @@ fn a_subject_gets_the_spelling_of_java() {
         (r"CN=M\C3\BCller", "CN=Müller"),
         // Java writes attributes that RFC 2253 does not name as an OID and hex-encoded DER.
         ("EMAILADDRESS=a@b.c, SERIALNUMBER=12", "1.2.840.113549.1.9.1=#16056140622e63,2.5.4.5=#13023132"),
-        // Unchanged: the DER string type of `GIVENNAME` is known only from the certificate.
+        // `GIVENNAME` would need DER too, but only the certificate shows which string type to
+        // encode. The parser cannot know Java's spelling, so it leaves the subject unchanged.
         ("GIVENNAME=Jo, CN=a", "GIVENNAME=Jo, CN=a"),
         // Unchanged: this id is not a list of attributes.
         ("spiffe://lab/app", "spiffe://lab/app"),
@@ -76,7 +77,9 @@ fn a_subject_gets_the_spelling_of_java() {
     }
 }
 
-/// An entry that was read from a server must parse back exactly, here with the space before `O`.
+/// Only subjects that a user has typed into a list get Java's spelling. An entry that was read from
+/// a server must parse back exactly, or copying an ACL would change it. So the space before `O`
+/// stays.
 #[test]
 fn a_stored_subject_keeps_its_spelling() {
     let entry = Acl::x509(Perms::READ, "CN=a, O=b");
@@ -98,7 +101,8 @@ fn a_list_is_read_as_zkcli_prints_it() {
 }
 
 /// Each text could be one entry with a long id, such as `kafka:cdrwa world:anyone`. More likely, it
-/// is two entries with a typo, and the long id would match no client.
+/// is two entries with a typo, and the long id would match no client. So the parser refuses the
+/// text instead of guessing.
 #[test]
 fn an_entry_that_may_be_two_is_refused() {
     for bad in [

@@ -117,6 +117,7 @@ impl EventBuffer {
 impl Queue {
     fn push(&mut self, event: WatchedEvent, limit: usize) {
         let is_resync = |event: &WatchedEvent| event.kind == WatchedEventKind::Resync;
+        // The unread `Resync` already makes the caller reread, so a second one adds nothing.
         if is_resync(&event) && self.events.back().is_some_and(is_resync) {
             return;
         }
@@ -139,8 +140,8 @@ impl Watchers {
         self.table.as_ref().map_or(0, |table| table.slots.len())
     }
 
-    /// Returns the key that the next watcher will get. The session needs it as the watch's tag,
-    /// before it returns the id for `insert`.
+    /// Returns the key that the next watcher will get. `insert` needs the watch's id, but the
+    /// session issues that id only when given the key, so the key must be known first.
     pub(crate) fn next_key(&mut self) -> Key {
         self.table.get_or_insert_default().slots.next_key()
     }
@@ -168,15 +169,14 @@ impl Watchers {
         }
     }
 
-    /// Adds an event to its watcher's buffer, and wakes the task that waits for it.
     pub(crate) fn deliver(&mut self, key: Key, event: WatchedEvent, wakes: &mut DeferredWakes) {
         let limit = self.limit;
         let Some(active) = self.activate(key) else { return };
         if event.kind == WatchedEventKind::Unsupported {
             active.end = Some(WatchEnd::Unsupported);
         } else {
-            // The buffer or the caller may keep the event for long. A shared path would keep a
-            // whole read buffer alive.
+            // The path may be a slice of the connection's read buffer. Copy it, or a long-lived
+            // event would keep that whole buffer alive.
             let event = WatchedEvent { path: event.path.detach(), ..event };
             match active.events.0.as_deref_mut() {
                 Some(BufferedEvents::Persistent(queue)) => queue.push(event, limit),

@@ -71,12 +71,10 @@ impl Rotation {
             return;
         }
         self.current = Some(index);
-        // If the next server was already chosen, keep that choice too.
         self.next_override = old.next_override.and_then(|old_index| self.find(&old.servers[old_index].server));
     }
 
     /// Copies the dial count, and what `old` knows of the servers that are in both lists.
-    /// Returns which servers were kept and which were added.
     fn inherit_dial_history(&mut self, old: &Self) -> ListChange {
         let mut kept = Vec::new();
         let mut added = Vec::new();
@@ -95,7 +93,8 @@ impl Rotation {
         self.dials_since_connect = old.dials_since_connect;
         let is_dialing = old.dials_since_connect > 0;
         if is_dialing && !added.is_empty() {
-            // Restart the count at 1, because `next` takes 0 to mean that the client was connected.
+            // The added servers are untried, so restart the count. Use 1, because `next` takes 0 to
+            // mean that the client was connected.
             self.dials_since_connect = 1;
         }
         ListChange { kept, added }

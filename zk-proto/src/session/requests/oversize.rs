@@ -2,7 +2,8 @@
 //!
 //! The session leaves a server that is silent for too long, but a large reply may need longer than
 //! that. If every byte restarted the timeout, a trickle could keep a useless connection open for
-//! ever. So only each complete *part* of a frame restarts it: 1 MiB has 64 parts of 16 KiB.
+//! ever. So the timeout restarts only when another *part* of the frame, usually 16 KiB, is
+//! complete.
 
 use bytes::{Buf, BytesMut};
 
@@ -10,7 +11,7 @@ use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 
 const MIN_PART_BYTES: usize = 16 << 10;
 
-/// A frame above 4 MiB has larger parts, so that it restarts the timeout only about this often.
+/// Limits how often one frame restarts the timeout. Frames above 4 MiB therefore have larger parts.
 const MAX_PARTS: usize = 256;
 
 /// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of

@@ -33,7 +33,8 @@ impl Snapshot {
         let flushed = output.flush();
         let failure = report.missing_acl_failure();
         self.print_export_warnings(report);
-        // An output error takes priority over `failure`, unless it is a closed pipe.
+        // If both the flush failed and ACLs were missing, return the output error. But a closed
+        // pipe only means that the reader has stopped, so it must not hide the missing ACLs.
         result_after_printing(flushed, failure)
     }
 
@@ -45,6 +46,8 @@ impl Snapshot {
         report: &mut ExportReport<'a>,
     ) -> Result<(), Failure> {
         let is_reserved = |path: &str| path == "/zookeeper" || path.starts_with("/zookeeper/");
+        // `/zookeeper` belongs to the servers, so it is left out, unless the user has asked for
+        // that node or one below it.
         let skips_reserved = !is_reserved(&self.below);
         let with_acl = !self.no_acl;
         let mut separator = "[\n";
@@ -60,9 +63,13 @@ impl Snapshot {
                     report.ephemerals += 1;
                     continue;
                 }
+                // The format cannot mark these kinds, so an import makes them persistent nodes.
+                // Count them to warn about that.
                 Owner::Container | Owner::Ttl(_) => report.containers_and_ttls += 1,
                 _ => {}
             }
+            // The server's files may lack a node's ACL. Such a node cannot be exported as
+            // requested, so it is left out, and the command fails after printing the other nodes.
             if with_acl && node.acl.is_none() {
                 report.without_acl.push(path);
                 continue;

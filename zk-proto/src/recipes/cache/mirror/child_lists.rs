@@ -19,9 +19,8 @@ impl Mirror {
     /// Applies the child list of the parent at `path`. `stat` is the parent's, or `None` if the
     /// request asked only for names.
     pub(super) fn apply_child_list(&mut self, path: &Arc<str>, names: &Children, stat: Option<&Stat>, sent: &SentRead) {
-        // The list may be outdated if a watch event or a resync (a reread of the whole tree) came
-        // while the request was in flight. It is still the newest known state, so it is used
-        // until the resent request is answered.
+        // A watch event or a resync (a reread of the whole tree) since the request may have
+        // outdated the list. The request is then resent, but this list is the best so far.
         let is_list_current = !sent.is_outdated && sent.resync_id == self.pending_reads.resync_id();
         let stored_czxid = self.nodes.get(path).map(|stored| stored.node.stat.czxid);
         let is_parent_new = match (stored_czxid, stat) {
@@ -29,7 +28,7 @@ impl Mirror {
             (Some(czxid), Some(stat)) => stat.czxid != czxid,
             // Recreating the parent would have caused an event, and there was none.
             (Some(_), None) if is_list_current => false,
-            // There is no way to tell, so wait for the next list.
+            // The parent may have been recreated, and no `stat` can tell. Wait for the next list.
             (Some(_), None) => return,
         };
         // A parent must be stored before its children.
@@ -67,13 +66,12 @@ impl Mirror {
         }
     }
 
-    /// Queues reads of the new children. Deleted children wait in `removals` for those reads: if
-    /// `/service/new` has replaced `/service/old`, callers always see at least one of them.
+    /// Queues reads of the new children. If `/new` has replaced `/old`, callers must always see one
+    /// of them, so deleted children wait in `removals` until those reads are answered.
     fn reconcile_children(&mut self, path: &str, names: &Children, is_parent_new: bool, sent: &SentRead) {
         let mut names: Vec<&str> = names.iter().collect();
         names.sort_unstable();
         let sorted_stored: Vec<Arc<str>> = self.nodes.children(path).cloned().collect();
-        // One buffer holds the path of each child in turn.
         let mut child = child_prefix(path);
         let prefix_len = child.len();
         for name in &names {

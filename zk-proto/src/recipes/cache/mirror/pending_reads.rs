@@ -87,7 +87,7 @@ impl PendingReads {
         self.resync_id += 1;
         for entry in self.table.entries() {
             entry.blocks_resync = true;
-            // A missed event may have been the node's recreation.
+            // The node may have been recreated unnoticed, so the server must be asked.
             if entry.expected == Expected::Deleted {
                 entry.expected = Expected::Anything;
             }
@@ -152,8 +152,8 @@ impl PendingReads {
         }
     }
 
-    /// Keeps the cache stale until all additions are answered. Called when a removal has waited too
-    /// long: the old node is then removed before its replacement is read.
+    /// Called when a removal has waited too long, and is applied before the replacement is read.
+    /// The cache may then hold neither node, so it is stale until all additions are answered.
     pub(super) fn block_resync_on_additions(&mut self) {
         for entry in self.table.entries().filter(|entry| entry.addition != Registration::NotAnAddition) {
             entry.block_resync(&mut self.resync_blockers);
@@ -164,8 +164,9 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. `force_request` asks the server even about a `Deleted` node.
-    /// The node then stays until the reply, which follows all events of the deleting transaction.
+    /// Takes the next read to send. The transaction that deleted a node may also have created its
+    /// replacement. `force_request` asks the server even about a `Deleted` node, so that the node
+    /// stays cached until the reply, which follows all events of that transaction.
     pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;

@@ -90,9 +90,9 @@ impl<T> SendQueue<T> {
     /// Queues a sent request again, in its original position. Its frame is still retained.
     pub(in crate::session) fn put_back(&mut self, mut entry: Entry<T>) {
         debug_assert!(entry.keeps_frame(), "there is nothing to send again");
-        // A bundle is several reads that were sent as one `multiRead`. Its first entry records
-        // their number, and that the server must support `multiRead`. Reset both. The kept frame
-        // needs no change, because it contains only this read.
+        // This read may have been the first of a *bundle*: several reads sent as one `multiRead`.
+        // Its kept frame contains only this read, so it is queued as a single request, which needs
+        // no server support for `multiRead`.
         if entry.starts_bundle() {
             entry.requests_in_frame = 1;
             entry.required_op = OpSet::EMPTY;
@@ -151,7 +151,7 @@ impl<T> SendQueue<T> {
         let has_timeout = entry.has_timeout;
         let sent = entry.sent.is_some();
         let bytes = entry.bytes();
-        // An entry with neither a caller nor a watch counts as withdrawn.
+        // Make the entry a hole: with neither a caller nor a watch, it counts as withdrawn.
         let owner = core::mem::replace(&mut entry.owner, Owner::Detached { watch: None });
         self.retained_bytes -= bytes;
         self.holes += 1;

@@ -66,8 +66,8 @@ impl Actor {
             Some(version) => (format!("set {path} at version {version}"), call.version(version)),
             None => (format!("set {path}"), call),
         };
-        // The client's session and last seen zxid. Within that session, the reply must not show an
-        // older state.
+        // Within a session, a reply must not show an older state than the client has already seen.
+        // So record the session and its last seen zxid now, to compare the reply with them.
         let before = self.known_before_call();
         if let Some(stat) = self.checked_write(what, &payload, call, self.draw_call_mode()).await {
             self.check_against_history(path, Observed::Data(&payload, &stat), &before);
@@ -90,8 +90,9 @@ impl Actor {
         let kind = self.process.below(5);
         let version = self.process.below(3);
         let guessed_version = Version::Exactly(i32::try_from(version).unwrap_or_default());
-        // `checked_write` below covers only the first payload. The second gets no outcome, so the
-        // ledger checks only that it is applied at most once.
+        // Some transactions write two values, but `checked_write` below records only the first. So
+        // this closure enters the second in the ledger. No outcome is recorded for that value, so
+        // the ledger checks only that it is applied at most once.
         let record_second_write = || self.record_write(&second_payload, "a part of a multi");
         let multi = self.client.multi();
         let call = match kind {
@@ -136,7 +137,8 @@ impl Actor {
             self.record_write(&payload, "set in a pipeline");
             sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
         }
-        // Sometimes appends an unsupported operation, on which the server closes the connection.
+        // A server closes the connection when it gets an unsupported operation. Sometimes append
+        // one, so that the order of the results is also checked when the connection closes.
         let unsupported = self.process.once_in(12).then(|| self.client.request(UnsupportedRequest).send());
         self.check_reply_order(sent).await;
         if let Some(unsupported) = unsupported {
@@ -146,8 +148,9 @@ impl Actor {
         }
     }
 
-    /// Goes through the writes from last to first. Once one has succeeded, all earlier ones must
-    /// already have their results, and lower zxids.
+    /// Checks that the writes were applied and answered in order. Awaiting them from first to last
+    /// would hide a reply that came too early, so this goes from last to first. Once a write has
+    /// succeeded, all earlier ones must already have results, and the successful ones lower zxids.
     async fn check_reply_order(&self, sent: Vec<(Bytes, ResponseFuture<Stat>)>) {
         // The index and the zxid of the nearest later write that has succeeded.
         let mut later_success: Option<(usize, Zxid)> = None;

@@ -38,8 +38,9 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
 
     let leaving = follower_not_serving(&ensemble, &client);
     with_timeout(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
-    // A change that is based on another version of the configuration is refused. The version is a
-    // zxid, with the leader's epoch in its upper half, so it is never 1.
+    // `from_config` makes the change conditional on the configuration's version. That version is a
+    // zxid, with the leader's epoch in its upper half, so it is never 1. The server must therefore
+    // refuse this change.
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
 
@@ -64,7 +65,8 @@ fn follower_not_serving(ensemble: &Ensemble, client: &Client) -> usize {
 /// Runs two checks on one ensemble, because it is slow to start. Its servers all run on one host,
 /// so the port identifies the server that a client is connected to.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
-    // Read-only mode needs local sessions, so `read_only` enables them.
+    // The scenario needs *local* sessions, which only the server that created them knows. It calls
+    // `read_only` because that option also enables local sessions.
     let ensemble = start_reconfigurable_ensemble(Builder::new().read_only());
     let leader = ensemble.leader().unwrap();
     let admin = context.builder(&ensemble.server(leader).connect_string()).auth(AuthInfo::digest("super", "test"));
