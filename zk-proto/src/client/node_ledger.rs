@@ -15,7 +15,7 @@
 //! | untagged, sequential | its `Place` and `czxid` | while its [`NodeReservation`] exists |
 //! | untagged, at a fixed path | its `Place` and `czxid` | until its release records the `Place` |
 //!
-//! Releasing a node of any kind widens the [`SearchScope`].
+//! Only a released node can become an orphan, so each release widens the [`SearchScope`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,7 +63,7 @@ impl SearchScope {
 /// Where a recipe has created nodes with untagged names. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
-    /// One node, at this path. It is recorded only on its release.
+    /// One node, at this path. Recording it lets the search delete it, so only its release does.
     ReleasedNode(String),
     /// Sequential nodes, at this path plus a number.
     SequentialPrefix(String),

@@ -39,8 +39,8 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let limits = &self.config.limits;
         let Phase::Ready(ready) = &mut self.phase else { return };
-        // Any frame except credentials renews the session. `transmit` may already contain one, such
-        // as a ping.
+        // Any frame except credentials renews the session, and so postpones the next heartbeat.
+        // That includes a frame that is already in `transmit`, such as a ping.
         let mut renews_session = transmit.has_remaining();
         let mut unsupported = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
@@ -50,7 +50,7 @@ impl<T, W: Clone> Session<T, W> {
             let batch_limits = ready.batch_limits(room, transmit.remaining(), limits, now);
             let Self { send_queue, auths, bundling, .. } = self;
             let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
-            // The whole session shares this key.
+            // The bundler hashes reads, and borrows the watches' key for that.
             let hash_key = self.watches.hash_key;
             let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key });
 
@@ -66,13 +66,12 @@ impl<T, W: Clone> Session<T, W> {
                     add_in_flight(&mut ready.in_flight, &mut ready.window, entry);
                 }
             };
-            // If support for a request is still unknown, it is sent, and may cause a disconnect.
-            // So `gate` holds writes back while it is in flight.
+            // A server disconnects on an unknown operation, and writes in flight lose their
+            // replies. So `gate` keeps writes apart from requests that the server may not support.
             send_queue.drain_into(transmit, batch_limits, bundler, &mut ready.gate, on_sent, on_unsupported);
         }
 
         if renews_session {
-            // Postpones the next heartbeat.
             if let Some(contact) = self.liveness.contact_mut() {
                 contact.handle_requests_sent(now);
             }

@@ -52,7 +52,8 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
 
     // Check the history even if `outcome` is an error, because a violation may have caused it.
     let mut history: MutexGuard<'_, History> = testbed.collector.history();
-    // In these periods, a deposed leader may still have answered.
+    // Some faults can leave a deposed leader that still answers, with stale data. That is not a
+    // client bug, so the checkers need to know when it was possible.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
     // `comparisons` says for each guarantee how many comparisons its checker has made.
@@ -72,7 +73,8 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     if !violations.is_empty() {
         eprintln!("saving the history and the servers' logs in {}", plan.out.display());
         let saved = save(&plan.out, &history, &faults, &testbed.ensemble);
-        // The violations decide the result, so an error is only printed.
+        // Returning an error would mark the run as inconclusive, although it has found violations.
+        // So an error from saving or from the run is only printed.
         if let Err(error) = saved.and(outcome) {
             eprintln!("chaos: {error}");
         }
@@ -95,8 +97,9 @@ fn print_checks_and_violations(comparisons: &[(&str, usize)], violations: &[Viol
 /// Fails if a checker had nothing to compare, and so could not have found a violation.
 fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in comparisons {
-        // Reads after a `sync` cannot be checked during leader changes, which may take up the whole
-        // run. So the guarantee that mentions `sync` may have no comparisons.
+        // During a leader change, even a read after a `sync` may be stale, so the checker skips it.
+        // Leader changes may take up the whole run, so the guarantee that mentions `sync` is
+        // allowed to have no comparisons.
         let is_exempt = guarantee.contains("sync");
         if compared == 0 && !is_exempt {
             return Err(io::Error::other(format!("the run was too short to check that {guarantee}")));

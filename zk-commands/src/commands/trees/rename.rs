@@ -3,9 +3,10 @@
 //! ZooKeeper cannot rename a node. So `zk mv /a /b` reads the tree `/a`, creates a copy at `/b`,
 //! and deletes `/a`. This file plans those writes, and [`Move`] executes them.
 //!
-//! A node numbers its sequential children with a *counter* of all children that it has ever had. If
-//! some were deleted, the counter of a copy *lags*, and numbers would repeat. So the plan advances
-//! that counter in *steps*, each of which creates and deletes a child.
+//! A node numbers its sequential children with a *counter* of all children that it has ever had. A
+//! copy gets only the children that still exist. If some were deleted, the copy's counter therefore
+//! *lags*, and numbers would repeat. No request sets a counter, so the plan advances it in *steps*,
+//! each of which creates and deletes a child.
 
 use clap::Args;
 use serde_json::json;
@@ -94,7 +95,9 @@ impl Mv {
             let totals = SharedCounts::default();
             let is_atomic = tree_move.fits_one_transaction();
             if is_atomic {
-                // On a signal, this tells the user that the tree has moved entirely or not at all.
+                // A signal may end the command before the reply arrives. The outcome is then
+                // unknown, so the wrapper tells the user that the tree has moved entirely or not at
+                // all.
                 unfinished::transaction(|| tree_move.run_atomically(&totals))?;
             } else {
                 self.advise_if_unfinished(&totals, || {
@@ -156,7 +159,9 @@ impl Mv {
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy_path))?;
         }
-        // With `--no-counters`, this only warns. The paths in that warning are already absolute.
+        // With `--no-counters`, `lags_to_advance` returns nothing, and instead warns of nodes whose
+        // numbers may collide. It puts `path_prefix` before their paths. `lag_finder` was given
+        // absolute paths, so the prefix is just the root.
         let path_prefix = "/";
         for lag in self.counters.lags_to_advance(lag_finder, path_prefix) {
             plan.advance_counter(&lag.path, lag.in_source);

@@ -34,7 +34,7 @@ impl ReadBufferSizer {
     const SMALL_READS_TO_SHRINK: u32 = 16;
     /// An idle session receives only heartbeat replies, of 20 bytes each.
     const IDLE_ROOM: usize = 64;
-    /// A shorter read may be just one heartbeat reply.
+    /// A shorter read may be just one heartbeat reply, so it leaves `is_quiet` set.
     const MIN_BUSY_READ: usize = 32;
 
     /// Makes room at the end of `input`. Returns how much there is.
@@ -105,7 +105,7 @@ impl ReadBufferSizer {
         }
     }
 
-    /// Called when the driver's timer fires.
+    /// Called when the driver's timer fires. Goes idle if the time since the last call was quiet.
     pub(super) fn shrink_if_quiet(&mut self, input: &mut BytesMut) {
         if self.is_quiet && input.is_empty() {
             self.target_room = Self::IDLE_ROOM;

@@ -141,7 +141,8 @@ impl Kept {
     /// After an error, the client keeps trying to delete an ephemeral node in the background, until
     /// its session ends. A persistent node stays if the server has refused the delete.
     pub async fn remove(self) -> Result<(), Error> {
-        // Only a background task that is still running may send the delete.
+        // If the client ends, the error must say whether the delete was sent. The background task
+        // sends it, so the answer is `No` only if that task has already ended.
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
         let outcome = |status: &SharedStatus| match &status.removed {
@@ -190,7 +191,6 @@ impl KeptObserver {
         self.0.wait_for(|status| (status.state != *known).then_some(())).await;
     }
 
-    /// Returns the data that the node should have.
     pub(in crate::recipes) fn data(&self) -> Bytes {
         self.0.get().data
     }

@@ -5,8 +5,9 @@
 //! Most tests script each reply of that server. Those with `run` use an in-memory server instead,
 //! whose client is `env.client`. `recorder.take()` returns the log lines since its last call.
 //!
-//! While `recorder.client` is set, the recorder calls that client on each event, which would
-//! deadlock if the client logged under its lock. Tests clear it so that the client can be dropped.
+//! The client must not log while it holds its lock. To check that, a test sets `recorder.client`:
+//! the recorder then calls that client on each event, and deadlocks if the lock is held. The field
+//! keeps the client alive, so the test clears it before dropping the client.
 
 use super::{Recorder, SESSION_MILLIS, with_recorder};
 use crate::prelude::*;
@@ -264,7 +265,8 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
             run(async |env| {
                 let client = &env.client;
                 let at_start = recorder.take_above_debug(&env).await;
-                // A `TestEnv` refuses the first connection.
+                // The in-memory server refuses the first connection, so even a healthy client
+                // begins with a warning. Skip that warning.
                 let mut since_connect = at_start.iter().skip_while(|line| line.contains("could not connect"));
                 assert!(since_connect.all(|line| line.starts_with("INFO connected")), "{at_start:?}");
 
@@ -296,7 +298,8 @@ fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
                 (count_at("WARN"), count_at("DEBUG"))
             };
 
-            // Nearly two minutes allow ten warnings. The other failures are logged at debug level.
+            // The outage lasts nearly two minutes, so at five a minute, ten failed dials are logged
+            // as warnings. The others are logged at debug level.
             env.while_disconnected(env.sleep_ms(110_000)).await;
             assert_eq!(count("could not connect"), (10, env.client.metrics().links_failed as usize - 10));
 

@@ -121,7 +121,9 @@ impl Report<'_> {
     /// Returns hints about mistakes in the test itself that may explain the failure.
     fn hints(&self, cause: &FailureCause, difference: Option<&Difference>) -> Vec<String> {
         let mut lines = Vec::new();
-        // A fault may have hit the test's own setup or checks, which then returned the error.
+        // If the test uses an ordinary client for its setup or checks, faults hit those requests
+        // too. So an error in a run with faults may come from there, and not from the program under
+        // test.
         let may_be_setup_error = matches!(cause, FailureCause::Error(_)) && !self.run.plan.injections.is_empty();
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
@@ -156,8 +158,10 @@ impl Report<'_> {
     /// Returns whether to suspect a `tokio::spawn` task that kept running although its simulated
     /// process was paused or had crashed.
     fn suspects_outliving_task(&self, cause: &FailureCause) -> bool {
-        // If the client had not recovered, the test has probably checked its result too early. A
-        // panic in a spawned task can have either cause, so the report then gives both hints.
+        // If a client had not yet recovered from its fault, the likelier mistake is that the test
+        // checked its result too early, so this hint is left out. The exception is a panic in a
+        // spawned task: that task may have checked too early or outlived its process, so the report
+        // gives both hints.
         let has_task_panicked = matches!(cause, FailureCause::Panic { is_in_task: true, .. });
         let has_probably_checked_too_early = self.fault_to_wait_out(cause).is_some() && !has_task_panicked;
         if has_probably_checked_too_early {
@@ -189,7 +193,8 @@ impl Report<'_> {
 
     /// Reports a run that differed from its baseline before its fault.
     pub(super) fn differs(&self, difference: &Difference) -> Failure {
-        // A run has at most two faults.
+        // The baseline is this run without its last fault. A run has at most two faults, so the
+        // baseline either has the first fault alone, or is the first run, which has none.
         let baseline =
             if self.run.plan.injections.len() > 1 { "the run with its first fault alone" } else { "the first run" };
         let mut lines = vec![format!(
@@ -317,7 +322,8 @@ fn outcome(step: &Step) -> String {
         // The recorded outcome already describes these.
         Fault::Lost | Fault::Throttled => return step.outcome.clone(),
         Fault::Slow if injection.variant == Variant::AfterRequest => "the reply is delayed",
-        // The step still happens later, so it gets none of the prefixes below.
+        // A delayed step still happens. Return early, so that the code below does not label it "not
+        // applied" or "not delivered".
         Fault::Slow => return "delayed".to_owned(),
         Fault::Cut => "connection cut",
         Fault::Expired => "cut off until the session has expired",
@@ -332,7 +338,7 @@ fn outcome(step: &Step) -> String {
     match injection.point.kind {
         PointKind::Request if injection.forwards_request() => format!("{}; {effect}", step.outcome),
         PointKind::Request => format!("not applied, {effect}"),
-        // A pause only delays an event.
+        // A paused client still gets the event later, so only other faults say "not delivered".
         PointKind::Event if injection.fault != Fault::Paused => format!("not delivered, {effect}"),
         PointKind::Event | PointKind::Idle | PointKind::FirstConnect => effect.to_owned(),
     }

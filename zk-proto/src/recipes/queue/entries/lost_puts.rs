@@ -41,7 +41,7 @@ struct Period {
 struct ListResult(Option<Arc<Children>>);
 
 impl Status for ListResult {
-    /// The list stays valid when the task that read it has ended.
+    /// Called when the listing task ends. Does nothing, as the puts still need the list.
     fn end(&mut self) {}
 }
 

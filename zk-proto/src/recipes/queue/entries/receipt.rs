@@ -53,7 +53,6 @@ pub(crate) struct Receipt {
 }
 
 impl Receipt {
-    /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
         // Start tracking now: `Drop` needs the tracker even if the transaction is still in flight.
         let tracker = LateWriteTracker::begin(client);
@@ -68,8 +67,8 @@ impl Receipt {
         &self.path
     }
 
-    /// Returns the operations that create the receipt. If undeletable receipts could pile up, they
-    /// also test that the ACL allows a delete.
+    /// Creates the receipt. Receipts pile up if the ACL forbids deletes, so where that is a risk,
+    /// the operations also test a delete.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
@@ -106,9 +105,11 @@ impl Drop for Receipt {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
                 let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
-                // A transaction that is still in flight may yet stall, and arrive after the delete.
+                // Once the receipt is deleted, a late copy could succeed. So if a stall is
+                // suspected, the delete waits until no copy can arrive. A transaction that is still
+                // in flight may yet stall and create the receipt later; the delete is then
+                // repeated.
                 let removal = RepeatIfRecreated::new(receipt, self.tracker);
-                // If a stall is already known, wait it out, so that the late copy fails.
                 self.tracker.remove_after_longest_stall(client, session, removal);
             }
             OnDrop::PutBack(entry) => {

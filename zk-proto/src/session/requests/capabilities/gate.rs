@@ -33,9 +33,9 @@ enum Kind {
     FragileTrial,
     /// A multi with an operation that the server may not support, such as `create2`.
     ///
-    /// It waits for trials only, because a server that cannot decode a multi keeps the connection.
-    /// All later requests wait for its reply, because the session may have to resend it with a
-    /// plain `create`.
+    /// A server that cannot decode a multi keeps the connection, so earlier requests are safe, and
+    /// the multi waits only for trials. All later requests wait for its reply, or they would
+    /// overtake it if the session must resend it with a plain `create`.
     TrialMulti,
 }
 
@@ -111,8 +111,8 @@ impl Gate {
             return if fragile { Kind::Fragile } else { Kind::SafeToLose };
         }
         if entry.op == OpCode::Multi {
-            // A refused multi causes no disconnect, so only the order of its resend matters. Later
-            // requests may overtake a multi that its caller has marked as safe to resend.
+            // A refused multi causes no disconnect. The only risk is that later requests overtake
+            // its resend. If it is not fragile, its caller has allowed resends, so nothing waits.
             return if fragile { Kind::TrialMulti } else { Kind::SafeToLose };
         }
         if fragile { Kind::FragileTrial } else { Kind::Trial }

@@ -196,7 +196,8 @@ fn check_member(member: &Entry<ActiveMember>, oracle: &Oracle) -> Result<MemberA
         KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
             Ok(MemberAtRest::OwnsNode)
         }
-        // A node of the session `owner` occupies the path.
+        // The session `owner` has a node at the member's path. Only `COMMON_ID` is contested, so
+        // being blocked is valid only with that id, and only by another session.
         KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(MemberAtRest::WaitsForCommonId),
         _ => Err(member.violation(
             GroupScript::CHECK,
@@ -302,7 +303,8 @@ impl Worker<GroupScript> {
         let GroupScript { ledger, active_members, .. } = &*self.shared;
         let unique_number = ledger.borrow_mut().next_number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{unique_number}") };
-        // All tasks of a process share one `Group`, which knows only that process's ids.
+        // A `Group` can refuse a duplicate id only if the first member joined through it too. Each
+        // process has its own `Group`, so look for the id among this process's members only.
         let has_joined_with_id = active_members
             .all()
             .iter()
@@ -348,8 +350,9 @@ impl Worker<GroupScript> {
     async fn delete_node_of_other_process(&self) {
         let deletable_path = |other: &ActiveMember| {
             let state = other.membership.state();
-            // Skip `COMMON_ID`: the ledger records an operator's deletions by path, and in
-            // Curator's layout several members share that path.
+            // The ledger excuses an operator's deletions by path. In Curator's layout, all members
+            // with `COMMON_ID` share one path, so the record could also excuse the wrongful
+            // deletion of another member's node. Skip those members.
             if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
         };
         if let Some(path) = self.pick_node_of_other_process(&self.shared.active_members, deletable_path) {

@@ -53,11 +53,12 @@ impl ClaimedItem<'_> {
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // Without the claim, no future copy can succeed. If the item exists, none has so far.
+        // A copy must delete the claim, so none can succeed once the claim is lost. If the item
+        // then still exists, no copy has succeeded earlier either, and the failure is final.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
         let rule_out_late_copy =
             || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
-        // The tracker runs the check only if a server may have stalled, and otherwise returns true.
+        // Only a stalled server delivers late, so the tracker checks only after a possible stall.
         let is_failure_final = tracker.confirm_not_applied(&self.store.client, rule_out_late_copy).await;
         if is_failure_final { result } else { Ok(Settled::Unknown) }
     }
