@@ -11,10 +11,6 @@
 //! Sources 1 to 3 are merged into `option_settings` right after parsing. `merge_all_sources` adds
 //! the other two. If a Java file is used, the result is kept in `cached_settings`, because the file
 //! may be a pipe, which can be read only once. Throughout, `x.or(y)` prefers the settings of `x`.
-//!
-//! The server list is kept twice. The field `servers` has the text from sources 1 to 3, which a
-//! command parses itself, reporting any error. `Settings` gets only valid lists, so that it can
-//! detect a conflict: one source enables TLS, but a lower one marks all servers as plain `tcp://`.
 
 use zk_settings::Settings;
 
@@ -57,6 +53,8 @@ impl Options {
             needs_own_session: overrides_shell_settings || self.servers.is_some() || turns_on_containers,
             container_ancestors: self.container_ancestors || shell.container_ancestors,
             option_settings: self.settings_inherited_from(shell),
+            // The shell's cache was merged without this line. If the line overrides a setting, the
+            // sources must be merged again.
             cached_settings: if overrides_shell_settings { None } else { shell.cached_settings.clone() },
             json: self.json || shell.json,
             timeout: self.timeout.or(shell.timeout),
@@ -100,6 +98,9 @@ impl Options {
 
     fn command_line_settings(&self) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
+        // An invalid list can be ignored here, because the command parses `self.servers` itself and
+        // reports the error. `Settings` needs the list to detect a conflict: one source enables
+        // TLS, but a lower one marks all servers as plain `tcp://`.
         settings.servers = self.servers.as_ref().and_then(|servers| servers.parse().ok());
         settings.auth = credentials::of_options(self)?;
         settings.sasl = self.sasl.as_deref().map(credentials::sasl).transpose()?;
@@ -120,8 +121,9 @@ impl Options {
 
     /// Merges options, environment variables and Java's files, in this order of priority.
     fn merge_all_sources(&self) -> Result<Settings, Failure> {
-        // `from_variables` fails on an invalid value, so hide the variables that an option
-        // overrides. `ZK_SERVERS` is parsed separately, to ignore an invalid list.
+        // `from_variables` fails on an invalid value. A variable that an option overrides is unused
+        // and must not fail the command, so hide that variable. Hide `ZK_SERVERS` too, and parse it
+        // leniently: a command that uses the list reports an invalid one itself.
         let is_skipped = |name: &str| name == "ZK_SERVERS" || self.overrides_variable(name);
         let mut variables = Settings::from_variables(|name| if is_skipped(name) { None } else { env_variable(name) })?;
         variables.servers = env_variable("ZK_SERVERS").and_then(|servers| servers.to_str()?.parse().ok());
@@ -149,8 +151,9 @@ impl Options {
 /// Fills in what a shell line leaves unset from its `--client-config` file. This clears the path in
 /// the settings, so `has_line_client_config` records that there was a file.
 fn fill_from_client_config(line: Settings) -> Result<Settings, Failure> {
-    // A file that configures TLS is normally rejected if no source turns TLS on or off. That is not
-    // known yet, because the shell's options and the environment are merged later.
+    // A file that configures TLS is normally rejected if no source turns TLS on or off. The shell's
+    // options or the environment may still do so, but they are merged later. Checking now could
+    // thus reject a valid file.
     let skip_tls_check = true;
     Ok(line.over_client_config(skip_tls_check)?)
 }

@@ -23,8 +23,8 @@ impl Client {
             let time_disconnected = state.session.metrics().disconnected;
             Readiness::Ready(time_disconnected)
         });
-        // The message shows whole milliseconds. Round up, because `waited` is also how far back
-        // `connect_failure` looks for a cause, and that must include the first attempt.
+        // The message shows whole milliseconds. But `connect_failure` also looks back by `waited`
+        // for a cause. Rounding down could miss the first attempt, so round up.
         let round_up = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
         failed.map(|waited| self.connect_failure(round_up(waited)).into())
     }
@@ -44,10 +44,10 @@ impl Client {
     /// Returns the error of `connect` if the system could not start the driver.
     pub(super) fn start_failure(&self) -> Option<Error> {
         let state = self.session_ref.shared.lock();
+        // No `LossCause` describes a failed start, so show the reason as each server's last error.
         let reason = state.start_failure.as_deref()?;
         let servers =
             state.session.config().servers.iter().map(|server| (server.clone(), Some(reason.into()))).collect();
-        // The reason is certain, but is no `LossCause`, so it appears as each server's last error.
         Some(ConnectFailure { waited: Duration::ZERO, servers, cause: None, is_certain: true }.into())
     }
 

@@ -159,7 +159,8 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     server.run_until_idle();
     assert_eq!(server.pending_ops(), [OpCode::Create2]);
     server.reconnect();
-    // Each round fails one search, and checks that it began without a create. Any count would do.
+    // After each failed search, the client must search again instead of sending a create. Three
+    // rounds are an arbitrary sample.
     for _ in 0..3 {
         server.run_until_idle();
         assert_eq!(server.pending_ops(), [OpCode::Sync, OpCode::GetEphemerals], "the client searches for the node");
@@ -223,9 +224,9 @@ fn count_pending(server: &ScriptedServer, op: OpCode) -> usize {
     server.requests.iter().filter(|request| request.op == op).count()
 }
 
-/// Two contenders share a session. The waiter loses the reply to its create, and searches the
-/// session's nodes for its own, just as the holder releases. If the waiter adopted the holder's
-/// node, it would hold the lock with a node that no longer exists.
+/// Two contenders share a session. The waiter loses the reply to its create, so it searches the
+/// session's nodes for its own. Just then the holder releases, so the search sees a node that is
+/// about to be deleted. If the waiter adopted that node, it would hold the lock without a node.
 #[test]
 fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted() {
     let (mut server, client) = ScriptedServer::connected();
@@ -298,8 +299,9 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     assert_eq!(server.pending_paths(), ["/lock/job_0000000000"]);
 }
 
-/// This only has to compile. If `data` were generic, `as_ref` could not infer its type, and the
-/// `Arc` would not coerce to `&[u8]`.
+/// `data` takes a `&[u8]`. If that parameter became generic, callers like these would break:
+/// `as_ref` could not infer its type, and the `Arc` would not coerce. So this test only has to
+/// compile.
 #[test]
 fn data_accepts_arguments_that_need_inference_or_coercion() {
     let (_server, client) = ScriptedServer::connected();
@@ -372,8 +374,9 @@ fn names_depend_on_each_bit_of_the_session() {
     }
 }
 
-/// A member's name is provisional until the client has a session. If the caller asks for it before
-/// that, the node must get the name that the caller has seen.
+/// A member's name normally depends on the session id, so it is provisional until the client has a
+/// session. But a caller that reads the name earlier may rely on it, so the node must then get that
+/// provisional name.
 #[test]
 fn a_members_name_matches_its_node_even_if_read_before_connecting() {
     for asks_early in [false, true] {

@@ -7,8 +7,9 @@
 //! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
 //!
 //! Step 3 exists because before 3.9, a recursive watch replaces a child or persistent watch on the
-//! server. The step misses unreadable children, so `child_tracking` sets an extra child watch, and
-//! counts the reported changes. That watch can duplicate a derived event.
+//! server, yet gets no `NodeChildrenChanged`. Nor does it report unreadable children, so
+//! `child_tracking` sets an extra child watch. A change can thus arrive twice, and step 1
+//! suppresses the duplicate.
 //!
 //! `slots` stores the callers' watches. A path's `on_server` has the kinds ([`List`]) that are set
 //! on the server.
@@ -99,8 +100,8 @@ impl<W: Clone> Registry<W> {
 
     /// Step 2.
     fn notify_recursive_watches(&mut self, event: ServerEvent<'_>, notify: &mut impl FnMut(W, WatchedEvent)) {
-        // The server may send a path of any depth. Searching all of its ancestors would take time
-        // quadratic in its length.
+        // Looking up every ancestor of a deep path would take quadratic time. One longer than every
+        // recursively watched path cannot match, so skip it.
         let is_too_long = |ancestor: &&str| ancestor.len() > self.recursive.max_path_len;
         for ancestor in path::ancestors(event.path).skip_while(is_too_long) {
             let Some(key) = self.paths.find(ancestor) else { continue };
@@ -132,7 +133,8 @@ impl<W: Clone> Registry<W> {
             self.track_reported_change(key);
         }
         let gets_event = |watch: &Watch<W>| match watch.kind {
-            // The recursive watch may just have replaced it. It fires only once in any case.
+            // The recursive watch may have replaced this watch on the server. If not, firing is
+            // still safe: a one-shot watch cannot get a duplicate.
             WatchKind::Child => true,
             // `carried` marks the watches that rely on the recursive one.
             WatchKind::Persistent => derives_for_persistent && watch.carried,

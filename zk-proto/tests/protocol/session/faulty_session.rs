@@ -82,8 +82,9 @@ pub(super) struct FaultySession {
     wall_time: Duration,
     time_suspended: Duration,
     link: Option<Link>,
-    /// The servers expire the session one timeout after this wall-clock time. It is normally the
-    /// time of the client's last message. During an election, it is the election's scheduled end.
+    /// The servers expire the session one timeout after this wall-clock time, normally that of the
+    /// client's last message. A new leader restarts the timeout, so during an election this time is
+    /// in the future, at the election's scheduled end.
     timeout_start: Duration,
     is_killed: bool,
     /// Whether the operating system reports which bytes were acknowledged.
@@ -223,6 +224,7 @@ impl FaultySession {
                     }
                 }
                 Fault::Stopped | Fault::NoLeader | Fault::NoDns | Fault::Closed => self.close_from_server(),
+                // These faults cause only silence, so the connection stays open.
                 Fault::Stall | Fault::Suspension | Fault::SilentServers | Fault::NoNetwork => {}
             }
         }
@@ -286,7 +288,9 @@ impl FaultySession {
         }
     }
 
-    /// After the session has abandoned a connection, reports whether TCP delivered its last bytes.
+    /// To the session, a silent server and a lost network look alike, but only a silent server
+    /// acknowledges TCP segments. So once the session has abandoned a connection, this plays the
+    /// operating system, and reports whether the last bytes were acknowledged.
     fn report_delivery(&mut self) {
         let Some(Link { id, is_handshake_done: true, .. }) = self.link else { return };
         let is_wanted = matches!(self.session.wants(), Wants::Link { id: wanted, .. } if wanted == id);
@@ -322,7 +326,8 @@ impl FaultySession {
     /// Plays the server: answers each complete frame, which restarts the session timeout. An
     /// unresponsive server leaves the frames waiting, and one without a leader disconnects.
     fn answer_requests(&mut self, id: LinkId, now: Instant) {
-        // Read this first, because the loop restarts the session timeout.
+        // Answering a frame restarts the session timeout, which would hide an earlier expiry. So
+        // check for expiry before the loop.
         let is_expired = self.is_expired();
         if !self.is_server_responsive() {
             return;

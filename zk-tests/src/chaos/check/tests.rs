@@ -170,8 +170,9 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     for (violations, mut steps) in [
         // The node is missing while its session lives.
         (ONE_VIOLATION, vec![absent(3..4), present(3..4)]),
-        // Either result is allowed during the create, and once the session may have ended.
+        // A list that overlaps the create may or may not show the node.
         (NO_VIOLATION, vec![absent(1..3), present(1..3)]),
+        // These lists end after second 10, when the session may have ended, so both are valid.
         (NO_VIOLATION, vec![absent(8..12), present(8..12)]),
         // A list that begins after the expiry must not show the node.
         (NO_VIOLATION, vec![expired(), present(12..14)]),
@@ -270,7 +271,8 @@ fn a_lock_has_one_holder_at_a_time() {
     assert_violations(NO_VIOLATION, check, [first(), valid_until(FIRST, 30), lost, acquire(3, 1..20, SUCCESSOR)]);
     assert_violations(ONE_VIOLATION, check, [first(), valid_until(FIRST, 30), acquire(3, 1..20, SUCCESSOR)]);
     // A process that is paused inside `acquire` may return (second 20) after its successor has the
-    // lock (second 16). That is allowed only if its guard is already invalid.
+    // lock (second 16). That is harmless if the late guard was valid only until second 6. If that
+    // guard claims to be valid until second 21, there are two holders.
     let overtaken =
         || [acquire(1, 1..20, FIRST), valid_until(FIRST, 6), acquire(2, 15..16, SUCCESSOR), valid_until(SUCCESSOR, 30)];
     assert_violations(NO_VIOLATION, check, overtaken());
@@ -550,8 +552,9 @@ fn data_is_written_once_and_is_not_lost() {
     // A read returns the data of a refused write, or of a write to another node.
     assert_violations(ONE_VIOLATION, check, [unacknowledged_write(1, refused()), read(2, READER, 3..4, "/a", written)]);
     assert_violations(ONE_VIOLATION, check, [first(), read(2, READER, 3..4, "/b", written)]);
-    // A read returns the data of operation 1, which is not in the history. That is a violation only
-    // after the run, when all records have arrived. The empty final state marks the run as over.
+    // A read returns the data of operation 1, which is not in the history. During a run, that
+    // operation's record may still arrive, so the checker objects only once the run is over. Adding
+    // an empty final state marks the run as over.
     assert_violations(ONE_VIOLATION, check, [read(2, READER, 3..4, "/b", written), edit_final_state(|_| ())]);
 }
 

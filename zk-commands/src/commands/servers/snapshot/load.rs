@@ -62,13 +62,16 @@ impl LoadedTree {
         let last = replayed.last;
         match replayed.incomplete_log_failure {
             None => check_moment_reached(&files, at, last)?,
-            // The logs end too early, and the user asked for a specific moment.
+            // The logs end too early. The user asked for a specific moment, and an older tree is no
+            // substitute, so fail.
             Some(failure) if at.is_some() => return Err(failure),
-            // The user asked for the latest tree, so an older one is still useful.
+            // The logs end too early, but the user named no moment. The newest available tree is
+            // still useful, so defer the failure until that tree is printed.
             Some(_) => {}
         }
 
-        // If the logs skip an epoch, a file may be missing. Only a matching digest rules that out.
+        // If the logs skip an epoch, either its leader wrote nothing or a log file is missing. Only
+        // a matching digest proves that nothing is missing, so both other cases warn of such gaps.
         let digest = match matches_digest(&replayed.tree, replayed.digest) {
             Some(true) => DigestCheck::Matches,
             Some(false) => {
@@ -89,7 +92,8 @@ impl LoadedTree {
         let last = last_possible_zxid(&tree, &trailer);
         let stored_digest =
             trailer.digest.map(|stored| TxnDigest { version: stored.version, tree_digest: stored.digest });
-        // The tree can change while a server writes it, so a mismatch does not prove damage.
+        // A server keeps applying transactions while it writes a snapshot, so even an intact file
+        // may differ from its digest. A mismatch therefore counts as `NotChecked`, not `Differs`.
         let is_verified = matches_digest(&tree, stored_digest) == Some(true);
         if stored_digest.is_some() && !is_verified {
             let what =
@@ -150,7 +154,8 @@ fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result
         return Ok(());
     }
     if !files.has_logs() {
-        // At its first start, a server writes a snapshot with zxid 0.
+        // At its first start, a server writes a snapshot with zxid 0, before any transaction.
+        // Without the logs, that snapshot would misleadingly show an empty tree, so fail.
         let is_all_data_in_logs = last == Zxid(0);
         let needs_replay = at.is_some() || is_all_data_in_logs;
         if needs_replay {

@@ -22,7 +22,8 @@ use crate::{
 
 impl Reconciler {
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
-        // A UUID identifies the node even without its sequence number.
+        // A search by name prefix may match another node, unless the prefix has a UUID. So without
+        // one, try to learn the full path first.
         if self.location == Location::InDoubt && !self.spec.has_uuid_in_name {
             self.wait_for_sequence_number().await;
         }
@@ -53,7 +54,6 @@ impl Reconciler {
     }
 
     /// Waits for the running step, if any: the create, or a search for its node after a lost reply.
-    /// Without the number, the removal must search by name prefix, which may match another node.
     async fn wait_for_sequence_number(&mut self) {
         let Phase::Stepping(running) = &mut self.phase else { return };
         match running.await.effect {
@@ -78,7 +78,7 @@ impl Reconciler {
     }
 
     fn delete_if_created_late(&self, session: SessionId) {
-        // Without a known path, any sequence number matches, and no node is spared.
+        // A late sequential create can get any number. No node is kept any more, so spare none.
         let naming = if self.location.is_known() { Naming::Fixed } else { Naming::Sequential { kept_path: None } };
         self.context(session).sweep_late_creates(naming);
     }

@@ -75,8 +75,8 @@ pub(in crate::session) struct Ready<T> {
     pub(crate) was_backpressured: bool,
     /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(crate) unparsed_len: usize,
-    /// A large frame may arrive slowly, so it is counted in equal parts, each of which restarts
-    /// its timeout. This many had arrived at the last restart.
+    /// A large frame must not time out while it arrives steadily. So it is counted in equal parts,
+    /// and each new part restarts the timeout. This is the count at the last restart.
     pub(crate) parts_at_last_restart: usize,
     /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(crate) skipping: Option<Box<OversizeReply>>,
@@ -127,7 +127,7 @@ impl<T> Ready<T> {
             unsupported: learnt.unsupported,
             refused_ops: OpSet::EMPTY,
             // With ZooKeeper, only trying an operation shows whether it is supported. Until then,
-            // it is `unproven`. ClickHouse Keeper lists its features instead.
+            // it is `unproven`. ClickHouse Keeper lists its features, so nothing is unproven there.
             gate: Gate::new(if handshake.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
             bundles_reads: true,
             pause_until_drained: false,
@@ -155,8 +155,8 @@ impl<T> Ready<T> {
 
     /// Returns the index of a caller's request in `in_flight`.
     ///
-    /// Never finds a prioritized request, which has jumped the send queue: to keep `in_flight`
-    /// sorted, its entry repeats the id of the one before it.
+    /// The binary search needs sorted ids. A prioritized request has jumped the send queue, so its
+    /// entry repeats the preceding id to keep that order. Such an entry must never match.
     pub(crate) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
         let entry = self.in_flight.get(index)?;

@@ -14,7 +14,6 @@ use crate::{
 const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
-    /// Sends a probe if one is due.
     pub(in crate::session) fn probe_server_status(&mut self) {
         let is_due = self.status_probes < MAX_STATUS_PROBES || self.is_status_recheck_due();
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
@@ -29,11 +28,11 @@ impl<T, W: Clone> Session<T, W> {
         self.status_probes = 0;
     }
 
-    /// Returns whether to probe beyond the budget: after 4, 8, 16, … rounds. This detects a server
-    /// that had no leader at first, but is now behind.
+    /// A server that had no leader may turn out to be behind later, when the budget is used up. So
+    /// the session probes again after 4, 8, 16, … rounds.
     fn is_status_recheck_due(&self) -> bool {
         let servers = self.rotation.len();
-        // Once all servers close handshakes, the module `servers_behind` takes over this check.
+        // If all servers close handshakes, `servers_behind` probes them, so no recheck is needed.
         let have_all_closed = self.closed_handshakes.as_ref().is_some_and(|closed| closed.count as usize >= servers);
         let rounds = self.dials_since_stable as usize / servers;
         // No server can be behind a session that has seen no transaction.
@@ -52,7 +51,7 @@ impl<T, W: Clone> Session<T, W> {
             // Neither says why a server closes connections.
             Answer::Writable | Answer::Inconclusive => return,
         };
-        // One answer is enough, so use up the budget.
+        // The report now has a status, so use up the budget. Only rechecks can follow.
         self.status_probes = MAX_STATUS_PROBES;
         self.history.record_probe(server.clone(), status, self.now);
     }

@@ -247,15 +247,16 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
     let only_a = || vec!["/a".to_string()];
-    // Although the data watch is carried, the replay includes it: a server reports the changes
-    // during the outage only to one-shot watches.
+    // The server reports changes from the outage only to one-shot watches, so the recursive carrier
+    // would miss them. The replay must therefore include the carried data watch too.
     assert_eq!(
         sent[0].watch_paths(),
         WatchPaths { data: only_a(), recursive: only_a(), ..WatchPaths::default() },
         "the replay must include the carried data watch"
     );
     // Within one request, the server sets child watches before recursive ones. Before 3.9, the
-    // recursive watch would thus take the child watch's place in the child table.
+    // recursive watch would thus replace the child watch. So the session sets the child watch
+    // afterwards, in a second request.
     assert_eq!(
         sent[1].watch_paths(),
         WatchPaths { child: only_a(), ..WatchPaths::default() },
@@ -268,9 +269,9 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
 
-    // Fire both one-shot watches, so that the session can remove the recursive one. A child watch
-    // also fires when the recursive watch reports a deleted child. That covers the time between the
-    // two requests above, when the server has no child watch.
+    // Between the two requests above, the server has no child watch, and reports a deleted child
+    // only to the recursive watch. So the session must fire the child watch from such an event too.
+    // Once the data watch has also fired, nothing needs the recursive watch, and it is removed.
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a/child", NO_ZXID));
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", NO_ZXID));
     assert_eq!(pair.take_events(), ["children: NodeChildrenChanged /a", "data: NodeDataChanged /a"]);

@@ -112,8 +112,9 @@ fn violation_text(found: Result<(), Violation>) -> String {
     found.map_or_else(|violation| violation.what, |()| "no violation".to_owned())
 }
 
-/// With a lower zxid, a lagging server could accept the client and show it an older state. With a
-/// higher one, a server that is up to date could refuse it.
+/// A server refuses a client that has seen a later zxid than its own. If the client understated its
+/// zxid, a lagging server could accept it and serve older state. If the client overstated it, even
+/// an up-to-date server could refuse. So only the exact zxid is valid.
 #[test]
 fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
     for (seen, is_valid) in [(4, false), (5, true), (6, false)] {
@@ -171,8 +172,8 @@ fn an_unanswered_set_watches_may_be_repeated_from_the_same_zxid() {
 fn an_answered_set_watches_must_not_be_repeated_from_an_outdated_zxid() {
     let mut harness = restoring_watches_from_zxid_5();
     harness.reply(SET_WATCHES_XID, Zxid(7)).unwrap();
-    // Only an ordinary reply advances the client to zxid 7. It ignores the zxid of a `setWatches`
-    // reply, because it may have more `setWatches` requests to send with the old zxid.
+    // A client ignores the zxid of a `setWatches` reply, because further `setWatches` requests may
+    // still need the old zxid. So the test needs an ordinary read to advance the client to zxid 7.
     harness.send_read(2).unwrap();
     harness.reply(2, Zxid(7)).unwrap();
 
@@ -235,7 +236,8 @@ fn the_reply_to_a_write_must_name_its_transaction() {
         harness.client_reads(&frame(|out| out.put(&header)))
     };
 
-    // Any write of `/a` matches, because the checker does not compare the kind of write.
+    // Transaction 2 creates `/a`, yet it is accepted for this delete: the checker compares only the
+    // session and the path, not the kind of write.
     assert!(check_delete_confirmed_at(Zxid(2)).is_ok(), "transaction 2 writes `/a`");
     assert!(check_delete_confirmed_at(Zxid(3)).is_err(), "there is no transaction 3");
 }

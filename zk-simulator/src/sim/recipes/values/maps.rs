@@ -79,7 +79,8 @@ impl Worker<Maps> {
         while self.may_start_work() {
             // `Decimal` is the codec, which stores a number as text.
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
-            // An injected quota or ACL on this subtree may make `changed` fail.
+            // An injected quota or ACL may make `changed` fail, which is no bug. `scope` names the
+            // subtree in which the checks allow such errors.
             let scope = self.call_scope(&[MAP]);
             let subscriber = Subscriber {
                 current: || map.current(),
@@ -100,6 +101,7 @@ impl Worker<Maps> {
         for key in KEYS {
             // `Seen` has an entry's `set_by`, value and rejection. `None` means that it is absent.
             match (previous.entry(key).map(Seen::of_entry), view.entry(key).map(Seen::of_entry)) {
+                // Both views show the same write, so there is no change to check.
                 (Some(old), Some(new)) if old.set_by == new.set_by => {}
                 (old, Some(new)) => {
                     self.count_if(new.is_rejected && new.value.is_none(), "seen rejected, without a value");
@@ -119,8 +121,8 @@ impl Worker<Maps> {
             // `below(n)` draws a random number in `0..n`.
             let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
-            // If this guard still exists at the final check, the run reports a hang with this
-            // label.
+            // The guard is dropped when the write returns. A guard that is left at the final check
+            // thus means that the write hangs, and the run reports that with this label.
             let _hang_guard = self.detect_hang(format!("to write {key}"));
             let scope = self.call_scope(&[&path]);
             // `count_outcome` checks any error. It counts an applied write, and returns its output.
@@ -198,8 +200,9 @@ fn was_compare_and_set_valid(oracle: &Oracle, path: &str, write_zxid: Zxid, expe
     if is_expected(replaced) {
         return true;
     }
-    // The server compares only versions. So the write is also valid if the expected node was
-    // deleted, and a new node at its path has reached the same version.
+    // The write has replaced an unexpected state, which is allowed in one case. The server compares
+    // only versions, so it cannot notice if the expected node was deleted, and a new node at that
+    // path has reached the same version. Search the history for such a deleted node.
     let past_states = oracle.states(path, Zxid(0), before).into_iter().flatten();
     let mut deleted_nodes = past_states.filter(|node| node.czxid != replaced.czxid);
     deleted_nodes.any(|node| node.version == replaced.version && is_expected(node))

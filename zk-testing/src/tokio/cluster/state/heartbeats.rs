@@ -3,7 +3,8 @@
 //! The client sleeps, and the server keeps its session alive. When heartbeats resume, both sides
 //! update their counters and timers as if the skipped ones had been sent.
 //!
-//! The session cannot expire meanwhile, so heartbeats must resume before a client is disconnected.
+//! The server stops the session's timer meanwhile. So heartbeats must resume before a client is
+//! disconnected, or its session would never expire.
 //!
 //! `explore` reruns a test with a fault at each request, and at the first heartbeat after a
 //! request. A `Tap` on the connection watches the traffic, and injects these faults.
@@ -46,13 +47,16 @@ impl ClusterState {
             return Heartbeats::Required;
         }
 
-        // Ask the driver first, which refuses if it is busy. If the server then refuses, undo that.
+        // Both sides must agree to skip. The client's driver refuses with `None` if it is busy.
+        // Otherwise it starts skipping, and returns its next deadline for other work, if any.
         let skipped = match peer.hooks.skip_heartbeats(clock) {
             None => return Heartbeats::Required,
             Some(None) => Heartbeats::SkippedIndefinitely,
             Some(Some(deadline)) => Heartbeats::SkippedUntil(deadline),
         };
         if !self.server.skip_heartbeats(client.connection) {
+            // The server needs real heartbeats, for example because an injected fault waits for a
+            // ping. The driver has already started skipping, so undo that.
             peer.hooks.resume_heartbeats(self.clock.now());
             return Heartbeats::Required;
         }
@@ -81,8 +85,9 @@ impl ClusterState {
         }
     }
 
-    /// Called before the server's output is sent. A `Tap` may react to that output with a fault
-    /// that should expire the session, which is impossible while heartbeats are skipped.
+    /// Resumes a client's heartbeats before the server's output passes through its `Tap`. The tap
+    /// may react with a fault that should expire the session, so the session's timer must be
+    /// running again by then.
     pub(super) fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
         let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
         let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };
@@ -96,7 +101,8 @@ impl ClusterState {
 impl Client {
     fn stop_skipping(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
         self.is_skipping_heartbeats = false;
-        // The hook returns `None` if the client has been dropped, or was not skipping.
+        // The hook returns `None` if the client has been dropped, or was not skipping. There are no
+        // heartbeats to count then, and the session timeout restarts now.
         let (skipped_count, last_sent) = self.peer.hooks.resume_heartbeats(now).unwrap_or((0, now));
         server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
