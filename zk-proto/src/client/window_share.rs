@@ -21,8 +21,8 @@ pub(crate) struct WindowShare {
     /// A clone of the client's `job_counter`, held while the job has work. The reference count
     /// gives the number of active jobs.
     token: Option<Arc<()>>,
-    /// Grows by about one per reply, and levels off at the number of such replies that fit into
-    /// [`RECENT_BYTES`]. So a job with large nodes keeps few requests in flight.
+    /// Roughly how many replies made up the last [`RECENT_BYTES`] that the job received. Each
+    /// allows one more request, so large replies keep the limit low.
     recent_replies: f32,
 }
 

@@ -177,9 +177,9 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
-        // The tree cache needs no read for a deletion. The children cache must first know whether
-        // the same transaction has recreated the child. It sends one read as a barrier: all events
-        // of the transaction arrive before the reply.
+        // The tree cache needs no read for a deletion. The children cache must keep a child that
+        // the same transaction has recreated, so it waits for all events of the transaction. They
+        // arrive before the reply to any later read, so one read is enough for all 2,000 deletions.
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         // The remaining 1,000 children, and the root.
@@ -321,9 +321,10 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
         let shown = || Shown { old: cache.get("/t/old").is_some(), new: cache.get("/t/new").is_some() };
-        // The cache must know of `/t/new` when it handles the deletion. It handles changes in
-        // order, so the read of `/t/first` holds it up until all three events have arrived. The
-        // removal then waits for the read of `/t/new`, which the server never answers.
+        // The removal of `/t/old` waits only if the cache already knows of `/t/new`, whose event
+        // comes later. So the transaction begins by creating `/t/first`: the cache handles changes
+        // in order, and all three events arrive while it reads that node. The removal then waits
+        // for the read of `/t/new`, which the server never answers.
         env.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::StopAnswering));
         env.other_client.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
         env.sleep_ms(100).await;

@@ -120,18 +120,20 @@ impl WritePlan<'_> {
         for (path, read) in pipelined(existing_parents, get_acl) {
             let is_above_target = relative_path(path, &self.root).is_none();
             match read {
-                // The parent is open. ClickHouse Keeper reports that as an empty ACL.
+                // The parent is open, as new nodes are by default, so there is nothing to inherit.
+                // ClickHouse Keeper reports an open node's ACL as empty.
                 Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
                 // The parent is protected, but ACLs are inherited only within the target tree.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
                     warn_of_open_nodes_below(path);
                 }
-                // The ACL is complete: the server has hidden none of its password hashes.
+                // A server may mask an ACL's password hashes for a reader without `ADMIN`. None are
+                // masked here, so the ACL can be copied.
                 Ok((acl, _)) if !may_be_masked_for(self.session, &acl) => {
                     inheritable.insert(path.into(), acl.into());
                 }
-                // The parent is in the target tree, but its ACL is unreadable, or lacks the
-                // password hashes that a copy of it needs.
+                // The ACL should be inherited, but is unreadable or may have masked hashes, so it
+                // cannot be copied. Fail instead of leaving the new nodes open.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     let message = "new nodes get the access control list of this node, and reading all of it needs \
                                    the permission \"a\": see --acl of upload, and --no-acl of import";

@@ -54,7 +54,6 @@ impl<F> Entry<F> {
     }
 }
 
-/// The addresses of a server that is being dialled.
 #[derive(Debug)]
 pub(crate) struct Resolved {
     pub(crate) addresses: Vec<SocketAddr>,
@@ -136,7 +135,6 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
         }
     }
 
-    /// Takes the lookup result for a server that is being dialled.
     pub(crate) fn take(&mut self, server: &Server, now: Instant) -> LookupStatus {
         let Some(entry) = self.entries.iter_mut().find(|entry| entry.matches_server(server)) else {
             return LookupStatus::Pending { fallback_at: None };
@@ -155,7 +153,8 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> DnsCache<F> {
                 Ok(Resolved { addresses: entry.last_addresses.clone(), error: None })
             }
             None => {
-                // This dial still waits, even if another dial has taken the answer.
+                // `poll` clears the flag if no lookup runs, as when another dial took the answer.
+                // Set it again, so that the driver keeps calling `take` for this dial.
                 self.is_busy = true;
                 return LookupStatus::Pending { fallback_at: has_fallback.then_some(entry.fallback_at) };
             }

@@ -151,7 +151,6 @@ impl<W: Clone> Registry<W> {
                 return None;
             }
             Err(ErrorCode::ThrottledOp) => {
-                // Resend the `exists`.
                 self.trackers_to_check.push(id);
                 return None;
             }
@@ -201,8 +200,8 @@ impl<W: Clone> Registry<W> {
         follows_derived_event: bool,
     ) -> PersistentDelivery {
         if self.server_keeps_persistent_watch(path) {
-            // A server that keeps both kinds still needs a tracker if it was sent only the
-            // recursive watch. This one has the persistent watch too.
+            // The server reports child changes to the persistent watch itself, so a tracker is no
+            // longer needed.
             self.child_trackers.remove(&path);
             return self.suppress_if_catch_up(kind, zxid);
         }
@@ -215,10 +214,11 @@ impl<W: Clone> Registry<W> {
         PersistentDelivery::Deliver
     }
 
-    /// A catch-up event is meant for a one-shot child watch. A persistent watch that the server
-    /// keeps has already had an event for that change or, after a reconnect, a `Resync`.
+    /// Suppresses a catch-up event, which is meant for a one-shot watch. The persistent watch has
+    /// already had an event for that change or, after a reconnect, a `Resync`.
     fn suppress_if_catch_up(&self, kind: WatchedEventKind, zxid: Option<Zxid>) -> PersistentDelivery {
-        // Since 3.9, only catch-up events lack a zxid. ClickHouse Keeper's events all lack it.
+        // Since 3.9, only catch-up events lack a zxid. ClickHouse Keeper never sends one, so a
+        // missing zxid counts only if this server's other events have one.
         let is_catch_up = self.events_have_zxid && zxid.is_none();
         if kind == WatchedEventKind::NodeChildrenChanged && is_catch_up {
             PersistentDelivery::Suppress
@@ -233,7 +233,7 @@ impl<W: Clone> Registry<W> {
         let may_be_duplicate = follows_derived_event
             || self.child_trackers.get(&path).is_some_and(|tracker| tracker.child_watch != ChildWatch::Set);
         if may_be_duplicate {
-            // If it was not a duplicate, the reply to the `exists` reveals the missed change.
+            // Suppressing is safe: if the change is new, the `exists` reveals it.
             self.schedule_exists(path);
             return PersistentDelivery::Suppress;
         }

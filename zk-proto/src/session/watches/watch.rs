@@ -1,8 +1,9 @@
 //! One watch of one caller, as the session stores it in [`slots`](super::slots).
 //!
 //! Before 3.9, a new watch on `/a` would replace a persistent or recursive one there. So the
-//! session may feed the new, *carried* watch from the events of the existing one, its *carrier*. A
-//! read then omits its watch flag, and a persistent watch requests its recursive carrier again.
+//! session may feed the new, *carried* watch from the events of the existing one, its *carrier*. To
+//! keep the carrier on the server, a read then omits its watch flag, and a persistent watch is
+//! requested as recursive.
 //!
 //! A path's watches form a linked list of *groups*, each a doubly linked list of slot indices.
 
@@ -77,7 +78,8 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind that the unanswered request asks for or, once confirmed, `self.kind`.
+    /// Returns `self.kind`, except while a carried persistent watch is being requested. That
+    /// request asks for a recursive watch, so as not to replace the carrier.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Confirmed => WatchKind::PersistentRecursive,

@@ -277,7 +277,9 @@ fn a_barrier_blocks_until_it_is_removed() {
             // Let `wait` get past its fault while the barrier is still set.
             env.wait_for_retries().await;
             let is_removed = env.retry_once(async || ours.remove().await).await;
-            // The first attempt can delete the node and still fail. The retry then returns false.
+            // Without a fault, or after a single lost reply, `remove` must know that it deleted the
+            // node. With other faults, the first call can delete the node and still fail, so the
+            // retry may return false.
             assert!(is_removed || !env.can_determine_outcome());
         };
         zip(wait, remove).await;
@@ -318,8 +320,8 @@ fn a_double_barrier_leaves_no_member_stuck() {
             let our_part = async {
                 env.sleep_ms(our_delays.enter_ms).await;
                 // Our attempt can fail after its node has helped to open the barrier. The other
-                // member may then finish the round without us, so our retry waits alone and times
-                // out.
+                // member may then finish the round without us, and our retry waits alone. So a
+                // timeout is allowed here, and ends our part of the round.
                 let Some(inside) = enter_with_retry(&env, &ours, SECOND * 60).await else { return };
                 env.sleep_ms(our_delays.leave_ms).await;
                 env.ok_unless_injected(inside.leave().await);
@@ -383,8 +385,8 @@ fn a_member_of_a_kazoo_party_has_exactly_one_node() {
     with_each_fault(async |env| {
         for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
             let member = Group::new(&env.client, "/a").unwrap().layout(layout).join("us", b"").unwrap();
-            // If the previous member's `leave` has failed, the client deletes its node during this
-            // wait.
+            // If `leave` has failed in the previous iteration, the old node may still exist. Wait
+            // until the client has deleted it, so that only the new member's node is left.
             env.wait_for_retries().await;
             assert_eq!(env.children("/a"), [member.name()]);
             env.ok_unless_injected(member.leave().await);

@@ -108,7 +108,8 @@ pub struct Oracle {
     hidden: BTreeSet<Arc<str>>,
     /// For each formerly hidden node, the last transaction at which it was hidden.
     hidden_until: BTreeMap<Arc<str>, Zxid>,
-    /// The transactions that changed a hidden node or its list of children, with that node.
+    /// Servers send no watch event when a hidden node or its child list changes, so checks must not
+    /// expect one. This lists the zxid and the node of each such change.
     withheld_events: Vec<(Zxid, Arc<str>)>,
     /// The last committed transaction.
     last: Zxid,

@@ -56,7 +56,8 @@ fn options_override_variables_which_override_properties() {
     // This ACL comes from `zookeeper.set.acl=true`.
     assert_eq!(zk.ok(&format!("{config_and_jaas} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
 
-    // `ZK_SERVERS`, here a closed port, overrides `zookeeper.connect`.
+    // `without_server` sets `ZK_SERVERS` to a closed port. The variable overrides the working
+    // address in `zookeeper.connect`, so the connection must fail.
     Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
 }
 
@@ -100,7 +101,8 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
             refused.fails(exit::USAGE, &["zk: TLS: ", "password"]);
         }
     }
-    // `--tls-key-store` overrides these variables, which name missing files.
+    // The files `a` and `b` do not exist, so the command can succeed only if `--tls-key-store`
+    // overrides `ZK_TLS_CERT` and `ZK_TLS_KEY`.
     let replaced = [("ZK_TLS_CERT", "a"), ("ZK_TLS_KEY", "b"), ("ZK_TLS_KEY_STORE_PASSWORD", "hunter2")];
     assert_eq!(run_with_env(&zk, &by_store, &replaced).ok(), "zookeeper\n");
 }
@@ -154,7 +156,8 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     // The default service name, `zookeeper`, does not match the server's principal.
     run_with_kerberos(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami")
         .fails(exit::NO_AUTH, &["zookeeper@localhost"]);
-    // A child command still sees the user's own ticket cache.
+    // `zk lock` runs `printenv` as a child process. The keytab login is only for `zk` itself, so
+    // the child must still see the user's own ticket cache.
     let child = run_with_kerberos(&by_keytab, service_name_property, &cache, "lock /a -- printenv KRB5CCNAME");
     assert_eq!(child.ok().trim(), cache);
 }

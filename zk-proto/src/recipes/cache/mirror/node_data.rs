@@ -57,8 +57,8 @@ impl Mirror {
     pub(super) fn apply_node(&mut self, path: &Arc<str>, node: CachedNode, sent: &SentRead) {
         let stat = node.stat;
         if *path != self.scope.root && !self.nodes.has_parent(path) {
-            // The parent was deleted, or has yet to be read. Once the parent is read, its child
-            // list triggers another read of this node.
+            // The parent was deleted, or has yet to be read, so discard the node. Once the parent
+            // is read, its child list triggers another read of this node.
             return;
         }
         // An earlier reply may have scheduled the node's removal, but it exists.
@@ -79,7 +79,8 @@ impl Mirror {
             Entry::Vacant(place) => {
                 // A node that the filter hides is stored too, as the parent of its children.
                 let passes_filter = self.scope.shows(path);
-                // Do not hide a recreated node: callers already see its path.
+                // A new node may replace one whose removal waits, so hide it until then. A
+                // recreated node is exempt, because callers already see its path.
                 let is_delayed = passes_filter && !replaces_visible_node && self.removals.is_any_waiting();
                 let is_visible = passes_filter && !is_delayed;
                 if is_delayed {
@@ -107,12 +108,13 @@ impl Mirror {
         match ChildList::of(stored, is_new, &stat, self.watch_mode, resync_id) {
             ChildList::HasRecursiveWatch => {}
             ChildList::EmptyFromStart => {
-                // If an event arrived while the read was in flight, wait for the resent read.
+                // An outdated `Stat` may miss a new child, so let the resent read decide.
                 if !sent.is_outdated {
                     stored.list.mark_listed(Some(&stat), resync_id);
                 }
             }
-            // Skip unwanted children. This may call a user's filter, so common cases come first.
+            // Skip children outside the cache's scope. This check may call the user's filter, so
+            // the two common cases above, which list nothing anyway, come first.
             _ if !self.scope.includes_children_of(path) => {}
             ChildList::HasOneShotWatch => {}
             ChildList::Empty => self.apply_child_list(path, &Children::from_iter([]), Some(&stat), sent),

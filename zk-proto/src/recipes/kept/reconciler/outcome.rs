@@ -1,9 +1,9 @@
 //! Handles replies for the task that keeps a `KeptNode` in existence, with the caller's data.
 //!
-//! The task works in *steps*. For example, one step pipelines a `setData` with an `exists` that
-//! sets a watch, called the *check*. The task stores the `mzxid` of the write and the `Stat` of the
-//! check. If they agree, the node still has the data that was written. `act_on_last_stat`
-//! chooses the next step from that `Stat`, which is `Fresh` if this step has read it.
+//! The task works in *steps*. For example, one step pipelines a `setData` with a *check*: an
+//! `exists` that sets a watch. If both return the same `mzxid`, the node still has the data that
+//! was written. So the task stores both results, and `act_on_last_stat` chooses the next step from
+//! them. The stored `Stat` is `Fresh` if this step has read it.
 //!
 //! A *generation* identifies the data. It grows each time the caller sets new data.
 
@@ -39,9 +39,9 @@ impl Reconciler {
             // The next three steps have no check, and so no `check_error`.
             Effect::SequentialCreated { path, stat, generation } => {
                 self.location = Location::Known(path.into());
-                // The generation is unknown if a search has found the node after a lost reply.
+                // If a search found the node after a lost reply, its data is unknown (`None`).
                 self.known_data = generation.map(|generation| KnownData { generation, mzxid: stat.mzxid });
-                // Only now is there a path to watch.
+                // The server chose the name, so the node could not be watched earlier.
                 self.start_check();
             }
             // Another client may have changed the data.

@@ -163,8 +163,8 @@ pub(crate) fn mark_maybe_applied(error: Error) -> Error {
         Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
         Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent: Sent::Perhaps },
         Error::TimedOut { .. } => Error::TimedOut { sent: Sent::Perhaps },
-        // The other errors have no `sent` field. Most of them, such as `NoAuth`, would tell the
-        // caller that nothing was applied.
+        // Most other errors, such as `NoAuth`, would tell the caller that nothing was applied, so
+        // report the lost write instead.
         _ => Error::Lost,
     }
 }
@@ -198,7 +198,7 @@ impl LateWriteTracker {
         !self.may_be_late(client) || is_ruled_out().await
     }
 
-    /// Drops what the caller keeps only to handle a late copy, unless the write may be late.
+    /// Drops a `safeguard` against a late copy, such as a watch, unless the write may be late.
     pub(crate) fn clear_unless_may_be_late<T>(self, client: &Client, safeguard: &mut Option<T>) {
         if !self.may_be_late(client) {
             *safeguard = None;

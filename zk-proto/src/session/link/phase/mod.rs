@@ -92,7 +92,7 @@ impl Accepted {
     /// Returns which replies on this link confirm that the session is alive.
     pub(super) fn confirmation_rule(&self, identity: &Identity) -> ConfirmedBy {
         match self {
-            // Other servers know the session too, and can expire it without this one noticing.
+            // A read-only server has no leader, so it cannot tell if the others expire the session.
             Self { read_only: true, .. } if identity.is_resumable => ConfirmedBy::Nothing,
             // Only this server knows the session, so no leader can expire it.
             Self { read_only: true, .. } => ConfirmedBy::AnyLocalReply,
@@ -138,7 +138,6 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns the stage of an unfinished link, if it is known.
     pub(crate) fn stage(&self) -> Option<Stage> {
         match self {
             Self::Dialing(attempt) => attempt.stage,
@@ -152,6 +151,7 @@ impl<T> Phase<T> {
     /// Returns when an unfinished link is given up.
     pub(crate) fn connect_deadline(&self) -> Option<Instant> {
         let attempt = self.attempt()?;
+        // `address_deadline` only skips a silent address, so it ends with the handshake's reply.
         let has_answered = matches!(self, Self::Sasl { .. } | Self::Auth { .. });
         match attempt.address_deadline {
             Some(address_deadline) if !has_answered => Some(address_deadline.min(attempt.deadline)),
@@ -159,8 +159,8 @@ impl<T> Phase<T> {
         }
     }
 
-    /// Returns how many addresses need a dial each. That is 0 until TCP has connected, because up
-    /// to then one dial tries them all.
+    /// Returns how many addresses need a dial each. One dial tries them all until TCP connects, so
+    /// this is 0 up to then. A later failure rules out only the connected address.
     pub(super) fn address_count(&self) -> usize {
         match self {
             // TLS is the only stage of dialling that follows the TCP connect.
@@ -212,7 +212,6 @@ pub const TRANSITIONS: &[(&str, &str)] = &[
     ("Ended", "Offline"),
 ];
 
-/// Checks that the diagram of the phases shows exactly the transitions in the code.
 #[cfg(test)]
 mod tests {
     use alloc::{

@@ -35,9 +35,8 @@ use scan::ReplayCursor;
 pub(in crate::session) struct ReplayFrame {
     /// `SetWatches2` if there are persistent watches, otherwise `SetWatches`.
     pub(in crate::session) op: OpCode,
-    /// `Internal::SetWatches` only if the frame is part of the replay.
+    /// `Internal::SetWatches` for the replay; another variant for a single watch.
     pub(in crate::session) purpose: Internal,
-    /// The encoded bytes, in chunks.
     pub(in crate::session) frame: Box<[Bytes]>,
 }
 

@@ -7,8 +7,9 @@
 //! 2. The `set` is cancelled or fails, and a later call of the same session succeeds.
 //! 3. The stalled server delivers the create.
 //!
-//! The stall is over by step 3, so the check of that create cannot see it. A [`Setter`] therefore
-//! looks for a stall at both moments of step 2, and remembers it.
+//! A late write is allowed only after a stall, but the stall is over when `check_change` sees the
+//! create in step 3. So the task looks for a stall when the `set` is cancelled or fails, and again
+//! when the later call succeeds. It records the stalled session in its [`Setter`].
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
@@ -105,8 +106,9 @@ impl Worker<BarrierScript> {
     async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
         let had_unresolved_set = setter.has_unresolved_set.get();
         setter.has_unresolved_set.set(true);
-        // `checked_call` returns `None` on an error. The error also fails the run, unless the
-        // client has ended, or an injected quota or ACL at or below the barrier's path explains it.
+        // `outcome` is `None` if the call was cancelled, and `Some(None)` if it failed. On a
+        // failure, `checked_call` also fails the run, unless the client has ended, or an injected
+        // quota or ACL at or below the barrier's path explains the error.
         let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
         let is_cancelled_or_failed = matches!(outcome, None | Some(None));
         if is_cancelled_or_failed {
@@ -151,8 +153,9 @@ impl Worker<BarrierScript> {
     /// Checks a `remove` call that began in `session`, after the transaction `zxid_before`.
     fn check_deleted_at_most_once(&self, barrier: &Barrier, session: Option<SessionId>, zxid_before: Zxid) {
         let deletion_count = self.oracle(|oracle| count_deletions(oracle, barrier.path(), session, zxid_before));
-        // No other task of this process removes barriers, so this call made all these deletions.
-        // The exception is a session that has ended, which deletes its ephemeral barrier.
+        // No other task of this process removes barriers, so normally this call made all these
+        // deletions. But the end of a session deletes its ephemeral barrier, and is counted too. So
+        // a second deletion is a violation only if the client still has the same session.
         if deletion_count > 1 && self.client.session() == session {
             self.report_violation(format!("{} was removed {deletion_count} times by one call", barrier.path()));
         }
