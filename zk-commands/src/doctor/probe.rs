@@ -141,8 +141,9 @@ pub(crate) fn probe(
     let certificate_expiry = connection.certificates().iter().filter_map(expiry_of).min();
     let srvr = parse_answer(Word::Srvr, connection.query(Word::Srvr));
 
-    // `cons` reports when this session connected, by the server's clock. Local times before and
-    // after the connect give the clock offset.
+    // The four-letter word `cons`, sent below, reports when this session connected, by the server's
+    // clock. That moment lies between the local times `before` and `after`, so comparing them shows
+    // how far the two clocks differ.
     let before = now();
     let opened = open_session(server, options);
     let after = now();
@@ -305,7 +306,8 @@ impl ScratchNode {
     }
 }
 
-/// Sends the smallest read. `NoAuth` counts as success: since 3.8.4, `exists` needs a permission.
+/// Sends the smallest read, to time a round trip. Since 3.8.4, `exists` needs a permission, so the
+/// server may answer `NoAuth`. That reply completes the round trip too, so it counts as success.
 pub(super) fn read_root(client: &Client, timeout: Duration) -> Result<(), Error> {
     match client.exists("/").timeout(timeout).wait() {
         Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => Ok(()),

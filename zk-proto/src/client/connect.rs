@@ -457,7 +457,8 @@ impl<R: Runtime> Builder<R> {
 async fn wait_until_ready(client: &Client, fails_fast: bool) -> Result<(), Error> {
     let mut first_reply = pin!(client.check_access());
     poll_fn(|cx| match first_reply.as_mut().poll(cx) {
-        // An error means that the session has ended, and `connected` reports why.
+        // This request fails only if the session has ended. Ignore its error, because `connected`
+        // below reports the cause.
         Poll::Ready(_) => Poll::Ready(Ok(())),
         Poll::Pending if fails_fast => client.poll_all_servers_failed(cx).map(Err),
         Poll::Pending => Poll::Pending,

@@ -66,6 +66,7 @@ impl<T, W: Clone> Session<T, W> {
         let &Entry { op, promised_size, .. } = oldest;
         let is_last_in_flight = ready.in_flight.len() == request_count;
         let can_resend_singly = oldest.starts_bundle() && is_last_in_flight;
+        // An error reply needs no body, so the caller gets the server's error instead.
         if header.err == ErrorCode::Ok && !can_resend_singly {
             self.fail_oldest_as_too_large(request_count, len);
         }
@@ -96,7 +97,7 @@ impl<T, W: Clone> Session<T, W> {
 
     #[cold]
     pub(super) fn report_too_large(&mut self, request: DetachedCaller<T>, bytes: usize) {
-        // The server may have set the watch, but the caller will not get it.
+        // The server may have set the watch, but the caller gets only an error, so drop the watch.
         if let Some(watch) = request.watch {
             self.watches.get_or_create().give_up(watch);
         }

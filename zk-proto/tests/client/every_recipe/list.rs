@@ -67,7 +67,8 @@ recipes! {
             // Keep `share` with the partition, because dropping it leaves the group.
             Ok((share.next().await?, share))
         },
-        // A member owns a partition by holding this lock.
+        // A member owns partition `p` by holding this lock. So the rival can compete for the
+        // partition by acquiring the lock directly, without joining the group.
         async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
     );
     work_queue: work_queue_with(|queue| queue);
@@ -206,7 +207,8 @@ recipes! {
             })
         },
     );
-    // The writer fakes the node of an election's only candidate, so its data is the leader's.
+    // The observer shows the data of the leader's node. This path is named like a candidate's node,
+    // and the only candidate is the leader, so the observer shows the text that is written here.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
 }
 
@@ -453,7 +455,8 @@ fn increasing_id_calls(client: &Client) -> Calls {
             assert!(id > previous, "id {id} is not above the previous id {previous}");
             Ok(())
         }
-        // This error is expected after a test has restored a backup or deleted the counter.
+        // Some tests restore a backup or delete the counter. The allocator must then fail rather
+        // than repeat an id, so this error is the correct result.
         Err(NumberError::WentBack { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     })

@@ -1,8 +1,9 @@
 //! The operation `multi`: its sub-operations and its results.
 //!
 //! Servers differ in how they decode a multi, and in the order of their checks. This module
-//! imitates each [`Version`]. Two of them are ClickHouse Keeper: the old `Keeper` sorts before
-//! ZooKeeper 3.4, and the current `Keeper26` after 3.9.
+//! imitates each [`Version`]. Two versions are ClickHouse Keeper. Versions are ordered by their
+//! features, so comparisons treat the old `Keeper` as older than ZooKeeper 3.4, and the current
+//! `Keeper26` as newer than 3.9.
 //!
 //! A create has an operation code, such as `create2`, and a *mode*, such as `Container`. From these
 //! the server derives its *kind*, which decides, for example, whether the result has a `Stat`. Up
@@ -72,7 +73,8 @@ fn parse_operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Oper
     }
     // A `CreateRequest` has no TTL field, so it is invalid with a mode that needs a TTL. 3.9
     // notices that while decoding, but 3.5 and 3.8 only when they check the operation against the
-    // tree.
+    // tree. An earlier operation may fail before that check, so for these versions return a
+    // placeholder that fails only when it is reached.
     let defers_ttl_check = (Version::V3_5..Version::V3_9).contains(&options.version);
     Ok(match entry.body {
         MultiOp::Create(request) if request.mode.has_ttl() && defers_ttl_check => {

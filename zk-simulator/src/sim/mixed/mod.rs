@@ -130,8 +130,9 @@ impl Application for MixedApp {
         match self.shared.borrow_mut().tickets.pop() {
             Some(ticket) => {
                 process.count("session taken up");
-                // Keep the ticket's timeout. A connect request of the previous process may still be
-                // in transit, and would overwrite a different one on the server.
+                // Each connect request sets the session's timeout on the server. A request of the
+                // previous process may still be in transit, and would undo a change of the timeout.
+                // So ask for the same timeout as that process had.
                 builder.session_timeout(ticket.timeout).resume(ticket)
             }
             None => builder,
@@ -288,7 +289,8 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     let call = shared.borrow_mut().ledger.begin_call(process.number(), &format!("read {path} again"), process.now());
     let read = loop {
         let read = client.exists(&path).resend().await;
-        // A refusal is an error of an injected fault: throttling, a quota or an ACL change.
+        // An injected fault (throttling, a quota or an ACL change) can make the server refuse the
+        // read. The watch's checks resume only after a successful read, so retry.
         let is_refused = read.as_ref().is_err_and(|error| process.is_refusal(error));
         if !is_refused || client.sleep(RETRY_BACKOFF).await.is_err() {
             break read;
@@ -297,7 +299,8 @@ async fn read_after_resync(Actor { process, client, shared, watch_set }: Actor, 
     shared.borrow_mut().ledger.end_call(call);
     if read.is_ok() {
         let read_zxid = client.last_zxid();
-        // `finish_resync` needs all events that arrived before the reply, so take those first.
+        // `finish_resync` works out which event is due next from the events that the watch has
+        // received during the resync. So first take all those that arrived before the reply.
         check_ready_events(&process, &watch_set, client.session());
         process.oracle(|oracle| watch_set.borrow_mut().finish_resync(resync, read_zxid, oracle));
     }

@@ -41,7 +41,8 @@ impl Mirror {
         }
         self.apply_answer(&pending, answer, &sent);
         self.finish_addition(&pending, &sent);
-        // Do this before the resync can end below, because removals may have to block it.
+        // If this is the resync's last read, the next step could end the resync. So make the
+        // delayed removals block it first.
         self.update_removals();
 
         // Only a read sent during the current resync is sure to show the missed changes.
@@ -136,8 +137,8 @@ impl Mirror {
 
     fn apply_refusal(&mut self, path: &Arc<str>, error: Error, sent: &SentRead) {
         let old_error = self.errors.insert(path.clone(), error.clone());
-        // On a new `NoAuth`, check the root too: the client may have lost its permission for the
-        // whole tree, which sends no event. A resync has just read the root anyway.
+        // A new `NoAuth` may mean that the whole tree is now forbidden. ACL changes send no event,
+        // so read the root to find out, unless a resync has just read it or it has an error.
         let is_newly_denied = error == NO_AUTH && old_error.is_none();
         let is_part_of_resync = sent.follow_ups_block_resync;
         if is_newly_denied && !is_part_of_resync && self.root_error().is_none() {
@@ -150,8 +151,8 @@ impl Mirror {
 
     fn apply_absence(&mut self, path: &Arc<str>, read_kind: ReadKind, sent: &SentRead) {
         if sent.is_awaited {
-            // `/new` was to replace `/old`, but is gone too. A third node may have replaced it, so
-            // let the removal of `/old` wait for later reads as well.
+            // The removal of `/old` waits for this node, `/new`, which is gone too. A third node
+            // may have replaced `/new`, so wait for later reads as well.
             self.pending_reads.additions.extend_wait();
         }
         self.remove_after_additions(path);

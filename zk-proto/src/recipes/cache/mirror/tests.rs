@@ -146,7 +146,8 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 /// decides when the mirror is complete.
 fn resync_waiting_for_the_root() -> Mirror {
     let mut mirror = loaded(WatchMode::Recursive);
-    // A resync normally queues the root first. Keep a read of it in flight, so that it comes last.
+    // The root must be the resync's last read, but is normally its first. A read that is in flight
+    // is queued again only after its answer, so put a read of the root in flight before the resync.
     mirror.queue_read("/r", ReadKind::Node);
     let in_flight = mirror.take_next_read().unwrap();
     mirror.start_resync(MAX_REREAD_BYTES);
@@ -183,9 +184,9 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     assert_eq!(visible(&mirror), [("/r", 12, 12)]);
 }
 
-/// During a resync, a watch event makes the mirror list `/r`, which reveals `/r/c`. The resync does
-/// not list `/r` a second time. It must still wait for `/r/c`, although it normally does not wait
-/// for reads that an event has caused.
+/// A resync normally does not wait for reads that a watch event has caused. Here, an event makes
+/// the mirror list `/r` during a resync, and the resync uses that list instead of requesting its
+/// own. So it must wait for the listed child `/r/c`, or it would end with that node missing.
 #[test]
 fn a_resync_waits_for_children_that_were_listed_after_an_event() {
     let mut mirror = loaded(WatchMode::PerNode);
@@ -337,7 +338,8 @@ fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
 fn a_list_of_a_replaced_node_is_not_applied() {
     let mut mirror = loaded(WatchMode::PerNode);
     mirror.child_watch_fired("/r/a");
-    // The `czxid` is 12 instead of 2, so `/r/a` was recreated.
+    // The `czxid` is 12 instead of 2, so this list belongs to a recreated `/r/a`. The mirror still
+    // stores the old node, so it ignores the list and reads the new node first.
     answer(&mut mirror, "/r/a", ReadKind::Children, list(&[], stat(12, 12, 0, 12)));
     assert_eq!(visible(&mirror).len(), 3, "all nodes should stay until the new /r/a is read");
     answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 0, 12)));

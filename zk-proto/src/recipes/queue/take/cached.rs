@@ -44,7 +44,7 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search<Wait>, Error> {
-        // A consumer that picks at random from several entries promises no order.
+        // A random pick among several entries promises no order, so overtaking does not matter.
         let mut checks_overtaking = options.head_candidates <= 1;
         loop {
             // The entry leaves the cached list. Dropping `chosen` without `mark_gone` puts it back.
@@ -61,13 +61,13 @@ impl Store {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
-                // Another consumer may have got this item too.
+                // The delete may not have been applied, so let the entry return to the list.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 Ok(TakeOutcome::Gone) => chosen.mark_gone(),
                 Ok(TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
-                    // The list's watch has ended with the session.
+                    // The watch has ended with the session, so the list gets no more updates.
                     self.list_cache.drop_cached_list();
                     return Ok(Search::ListAgain);
                 }

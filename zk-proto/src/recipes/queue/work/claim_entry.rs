@@ -17,12 +17,12 @@ impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
     ///
     /// The caller must check [`exceeds_max_claims`](Self::exceeds_max_claims), and divert such an
-    /// item. If this method did so and returned `None`, the caller would take that for a lost race,
-    /// and enlarge its next batch.
+    /// item. This method does not, because the caller would mistake the resulting `None` for a lost
+    /// race, and try more entries at once.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         if self.counts_claims() {
-            // To increment the entry's version, the claim rewrites its data. So read that first.
+            // Only a write increments the version, so read the data for the claim to write back.
             let Some(item) = self.store.read_entry(session, name).await? else {
                 self.forget_entry(name);
                 return Ok(None);

@@ -63,7 +63,9 @@ fn every_key_has_a_node_name_of_its_own() {
         assert_eq!(node_name(text), name);
         assert_eq!(key(name).as_deref(), Some(text));
     }
-    // Malformed escapes, invalid UTF-8, and spellings that `node_name` does not use.
+    // `key` accepts only names that `node_name` produces, so that no two nodes have the same key.
+    // It therefore refuses other spellings, such as `%41` for `A`, as well as malformed escapes and
+    // invalid UTF-8.
     for foreign in ["%2", "%zz", "%FF", "a b", "%2e", "%41", "%+1"] {
         assert_eq!(key(foreign), None, "{foreign}");
     }
@@ -74,6 +76,8 @@ fn the_checksum_depends_on_which_data_belongs_to_which_key() {
     let sum = |settings: &[(&str, &'static str)]| {
         checksum(&settings.iter().map(|(key, data)| (key.to_string(), Bytes::from_static(data.as_bytes()))).collect())
     };
+    // Three of these concatenate to "abc", and two to "". So their checksums differ only if the
+    // boundaries between keys and data count too.
     let different =
         [sum(&[]), sum(&[("a", "bc")]), sum(&[("ab", "c")]), sum(&[("a", "b"), ("c", "")]), sum(&[("", "")])];
     for (index, one) in different.iter().enumerate() {

@@ -3,8 +3,9 @@
 //!
 //! A link either fails, or the session *leaves* it on purpose ([`DisconnectReason::Left`]).
 //!
-//! If one server reports the session as expired, the *last server* that it was connected to may
-//! still have it. The dial that asks that server is the *expiry check*.
+//! If one server reports the session as expired, the *last server* that the client was connected to
+//! may still have the session. So the client dials that server. If this *expiry check* fails, the
+//! report stands and the session ends.
 
 mod requests;
 
@@ -135,11 +136,10 @@ impl<T, W: Clone> Session<T, W> {
         if let Phase::Ready(ready) = old {
             self.stats.links_lost += 1;
             self.stats.note_outage_start(self.now);
-            // Remember which operations this server supports.
             self.capabilities.note(&ready.server, ready.learnt(), self.now);
             self.suspend(*ready, cause);
         } else {
-            // An unreachable server may come back with a newer release.
+            // An unreachable server may come back upgraded, so forget what it supports.
             self.capabilities.forget(server);
             self.stats.links_failed += 1;
             // Dials can fail indefinitely, so these events must not pile up.

@@ -70,13 +70,15 @@ fn forgetting_all_paths_copies_no_more_than_their_length() {
     let mut copied = 0;
     for key in keys {
         paths.forget(key);
-        // No holes right after a `forget` means that the remaining text was just copied.
+        // Each `forget` leaves a hole. So if there is none now, this call has copied the remaining
+        // paths to a new string.
         if paths.hole_bytes == 0 {
             copied += paths.text.len();
         }
     }
 
-    // A copy happens only when more than half of the text is holes. So each is less than half as
-    // long as the previous one: 1/2 + 1/4 + … < 1.
+    // A copy happens only when more than half of the text is holes, so each copy is less than half
+    // as long as the text that it replaces. All copies together are therefore shorter than the
+    // original: 1/2 + 1/4 + … < 1. The lower bound checks that a copy has happened at all.
     assert!((1..=length).contains(&copied), "{copied} of {length} bytes");
 }

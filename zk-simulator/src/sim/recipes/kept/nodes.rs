@@ -115,8 +115,9 @@ impl Node {
 
     /// Returns whether the node may have `data` at rest.
     fn allows_data(&self, data: &[u8]) -> bool {
-        // The shared node may have another process's data: a delayed write of its former owner
-        // succeeds if the new node happens to have the expected version.
+        // With `OnChange::Accept`, the recipe keeps data that another client has written. Usually
+        // that client is an operator. On the shared path it can also be the former owner, whose
+        // delayed write succeeds if the new node happens to have the expected version.
         let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
         let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
         data == self.wanted_data.borrow().as_bytes() || is_accepted
@@ -411,7 +412,8 @@ impl Worker<Keepers> {
     async fn release_randomly(&self, Node { kind, handle, path_or_tag, .. }: Node) {
         self.note(|| format!("lets go of {path_or_tag} in {:?}", handle.state()));
         match self.below(4) {
-            // `leave` does not delete the node. For an ephemeral one, that would count as a leak.
+            // `leave` does not delete the node, and `check_at_rest` reports an ephemeral node that
+            // no task keeps as a leak. So leave only persistent nodes.
             0 if kind == Kind::Persistent => {
                 handle.leave();
                 self.count(LEFT_ON_SERVER);

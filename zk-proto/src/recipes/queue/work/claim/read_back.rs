@@ -30,8 +30,8 @@ pub(super) struct ReadBack {
 }
 
 impl ReadBack {
-    /// Takes the zxid from the transaction's `results`, or else from the read. In a transaction,
-    /// servers before 3.9.0 answer a create2 without a `Stat` (ZOOKEEPER-4026).
+    /// Returns the claim's `czxid` from the transaction's `results`. Falls back on the read,
+    /// because servers before 3.9.0 return no `Stat` for a transaction's create2 (ZOOKEEPER-4026).
     pub(super) fn claim_czxid(&self, results: &[OpResult]) -> Option<Zxid> {
         // All operations of a transaction share one zxid, so the `mzxid` of any result will do.
         let from_transaction = results.iter().find_map(|result| match result {
@@ -55,7 +55,7 @@ impl ClaimTarget<'_> {
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
         let entry = async { if reads_entry { read(&self.entry_path).await.ok() } else { None } };
         let (claim, entry) = join(read(&self.claim_path), entry).await;
-        // Workers may share a session, so each writes a unique token into its claim.
+        // Workers may share a session, so also check the unique token in the claim's data.
         let our_claim = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
         let item = entry.map(|(data, stat)| Item::new(self.entry_path.clone(), store.name_format, data, &stat));
         ReadBack { czxid: our_claim.map(|(_, stat)| stat.czxid), item }
