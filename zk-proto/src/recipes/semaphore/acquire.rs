@@ -103,7 +103,7 @@ impl Semaphore {
         self.check_stored_maximum().await?;
         match when_busy {
             WhenBusy::Wait => {
-                // A call for one lease cannot block a smaller call.
+                // A call for one lease cannot block a smaller call, so it may wait in the lock.
                 if count > 1 && self.wait_if_maximum_too_low(session, count).await? {
                     return Ok(Attempt::MaximumChanged);
                 }
@@ -154,7 +154,8 @@ impl Semaphore {
         if self.lock_queue.is_busy().await? {
             return Ok(Attempt::Busy);
         }
-        // If `max_holders` tries of this client are in `create_and_count`, a later node cannot win.
+        // The oldest nodes win. So if this client already has one pending try for every lease, give
+        // up without creating a node.
         let Some(pending) = PendingTry::begin(&self.lock_queue.client, session, &self.leases_path, limit.max_holders)
         else {
             return Ok(Attempt::Busy);
@@ -259,7 +260,6 @@ impl Semaphore {
         is_try && self.layout.holder_limit(snapshot.max).is_some_and(|limit| snapshot.fits_with_older_nodes(own, limit))
     }
 
-    /// Creates `count` lease nodes, and then reads all lease nodes and the maximum.
     async fn create_and_count(
         &self,
         session: SessionId,

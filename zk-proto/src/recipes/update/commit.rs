@@ -85,7 +85,8 @@ impl Commit {
                 None => return Ok(WriteAttempt::TimedOut),
             }
         }
-        // Reads the ancestors of absent nodes. `prior_states` is for the check after a lost reply.
+        // Collect the nodes whose absence the `multi` must check, and the old states to compare
+        // with after a lost reply.
         let Some(Preconditions { must_stay_absent, prior_states }) =
             retries.retry_step(|| self.preconditions()).await?
         else {
@@ -93,7 +94,6 @@ impl Commit {
         };
         let plan = self.plan(&must_stay_absent);
         if plan.ops.is_empty() {
-            // There is nothing to check or to write.
             return Ok(WriteAttempt::Applied(()));
         }
         let send = |_first_or_resend| self.send(retries, &plan);
@@ -104,7 +104,8 @@ impl Commit {
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
         };
-        // A resend stops a late copy for good only if it raises a version.
+        // If the `multi` raises no version, a late copy could succeed even after a resend.
+        // `ResendEffect` tells `write` not to resend while such a copy can arrive.
         conditional::write(&client, ResendEffect::of(&plan.ops), send, check).await
     }
 

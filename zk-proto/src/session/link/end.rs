@@ -14,10 +14,11 @@ use crate::session::{
 impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn end(&mut self, end: End) {
         // If the reply to `closeSession` is lost, the next server reports the session as expired.
+        // So an expiry during a close counts as that close.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
         let is_lost = matches!(end, End::Expired | End::Rejected);
-        // `history` explains a lost session by its last *outage*, a time without a connection. If
-        // the connection is still open, begin one now.
+        // `history` explains a lost session by its last *outage*, a time without a connection. An
+        // open link has no outage yet, so record a hangup to begin one.
         if is_lost && matches!(self.phase, Phase::Ready(_)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
@@ -60,7 +61,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // A caller's write that fails after `close` is *abandoned*, unless a recipe can retry it.
+        // Count the callers' writes that fail after `close`, except those that a recipe can retry.
         let is_internal = matches!(entry.owner, Owner::Session(_));
         if !self.may_be_retried(&entry, error) && !is_internal {
             self.count_if_abandoned(entry.op);
@@ -88,7 +89,6 @@ impl<T, W: Clone> Session<T, W> {
         self.ephemerals = Ephemerals::default();
         self.resync = None;
 
-        // What the session has learned about servers and connections.
         self.probe = None;
         self.closed_handshakes = None;
         self.last_server = None;

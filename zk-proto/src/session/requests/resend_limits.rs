@@ -164,8 +164,8 @@ impl<T> Entry<T> {
             LossHistory::Clean => false,
             LossHistory::RetriedWrite { losses } => losses >= WRITE_LOSSES_TO_SEND_ALONE,
             LossHistory::ResentRead { losses } if losses >= READ_LOSSES_TO_SEND_ALONE => true,
-            // The reply to a large `multiRead` can crash a server. Sending it alone makes it wait
-            // for the requests that estimate its size: see the module `measuring`.
+            // The reply to a large `multiRead` can crash a server, so after one loss the session
+            // first measures its nodes (see `measuring`). Sending it alone makes it wait for that.
             LossHistory::ResentRead { .. } => self.is_lost_large_multi_read(),
         }
     }

@@ -76,7 +76,7 @@ pub(super) async fn run(
 ) {
     let mut task =
         Task { retry_trigger, publisher, path, client, is_connected: false, backoff: Backoff::LONG, lost_reads: 0 };
-    // The first state is the current one. If the client is connected, that starts the first read.
+    // `states` yields the current state first, so a connected client reads at once.
     let mut states = task.client.states();
     let mut waiting = Waiting::Connection;
     loop {
@@ -107,7 +107,8 @@ pub(super) async fn run(
 }
 
 impl Task {
-    /// After `NoAuth`, a caller or new credentials can cut the back-off short.
+    /// Returns whether `retry_trigger` may cut the back-off short. It may after `NoAuth`, because a
+    /// new ACL or new credentials can allow the read without firing a watch.
     fn may_retry_early(&self, waiting: &Waiting) -> bool {
         let is_reading = matches!(waiting, Waiting::Reply(_));
         let is_denied = !is_reading && self.publisher.with(|view| view.trouble == Some(NO_AUTH));
@@ -126,7 +127,7 @@ impl Task {
         self.is_connected = true;
         if self.lost_reads >= SUSPICIOUS_LOST_READS {
             return match waiting {
-                // This read may belong to an ended session.
+                // The pending read may belong to an ended session, so replace it.
                 Waiting::Reply(_) => self.start_uncached_read(waiting),
                 // Reading probably causes the disconnects, so keep backing off.
                 Waiting::Connection | Waiting::Change { .. } => waiting,

@@ -146,7 +146,6 @@ impl EventReader {
     ///
     /// `mirror` and `sync_state` are the cache's current contents and status.
     pub(crate) fn next(&mut self, mirror: &Mirror, sync_state: SyncState) -> Option<CacheEvent> {
-        // When the current pass has no node events left, end it and compute the next one.
         if self.pass.as_slice().is_empty() {
             if let Some(event) = self.end_pass(sync_state) {
                 return Some(event);
@@ -161,7 +160,6 @@ impl EventReader {
         Some(event)
     }
 
-    /// Computes the node events for the paths that have changed.
     fn begin_pass(&mut self, mirror: &Mirror, sync_state: SyncState) {
         let changed = std::mem::take(&mut self.changed);
         let mut pass = self.publish_removals(mirror, &changed);
@@ -196,9 +194,9 @@ impl EventReader {
             if still_exists {
                 continue;
             }
-            // A descendant may still exist, if the cache read it before noticing that `path` was
-            // recreated. It too must be removed before its parent. The mirror has marked the whole
-            // subtree as changed, so this pass adds it again.
+            // Children must be removed before their parent, so remove all descendants. One may
+            // still exist, if the cache read it before noticing that `path` was recreated. This
+            // pass adds that node again, because the mirror has marked the subtree as changed.
             for path in paths_below(&self.published, path).iter().rev().chain([path]) {
                 events.extend(self.published.remove_entry(path).map(|(path, node)| CacheEvent::Removed { path, node }));
             }
@@ -228,7 +226,7 @@ impl EventReader {
         let sync_state = if current == SyncState::Stale { current } else { at_start };
         // Every cache is stale during its initial load, which needs no event.
         let is_initial_load = self.reported_state.is_none() && sync_state == SyncState::Stale;
-        // The zxid in `Synced` stays the same for as long as the cache stays synced.
+        // The zxid in `Synced` is fixed while the cache stays synced, so `Synced` is not repeated.
         if is_initial_load || self.reported_state == Some(sync_state) {
             return None;
         }

@@ -53,7 +53,6 @@ pub(crate) struct NodeSpec<'a> {
 }
 
 impl NodeSpec<'_> {
-    /// Returns how to find the node while its full path is unknown.
     fn node_to_delete(&self) -> NodeToDelete {
         let parent = self.parent.to_string();
         let prefix = self.prefix.to_string();
@@ -126,8 +125,8 @@ impl Creator<'_> {
         let find = || search::find_own_ephemeral_with_stat(client, session, spec.parent, spec.prefix, |_| true);
         let tracker = LateWriteTracker::begin(client);
         let (path, stat) = guard.create(send, find).await?;
-        // A late create makes a duplicate only if it gets another sequence number. The guard cleans
-        // up only on release, so `tracker` does it while the node is in use.
+        // If the node is sequential, a late create gets another number and so makes a duplicate.
+        // The guard would delete that only on release, so look for it from now on.
         if spec.mode.is_sequential() {
             tracker.remove_late_duplicates(client, session, spec.prefix, &path);
         }
@@ -139,7 +138,7 @@ impl Creator<'_> {
         let create =
             self.client.create(self.path_prefix, self.spec.data).mode(self.spec.mode).optional_acl(self.spec.acl);
         let notify_caller = async {
-            // `create_parent` sets this flag before the resend.
+            // If the parent was missing, this create is the resend.
             if self.container.was_missing() {
                 on_resend();
             }

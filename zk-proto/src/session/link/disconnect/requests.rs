@@ -26,7 +26,7 @@ impl<T, W: Clone> Session<T, W> {
         let Ready { refused_ops, has_replied: has_link_replied, .. } = ready;
         let is_resent = |entry: &Entry<T>| should_resend(entry, refused_ops, has_link_replied);
         let (mut to_resend, lost): (Vec<_>, Vec<_>) = ready.in_flight.into_iter().partition(is_resent);
-        // A request that is resent without permission had no effect, so it counts as never sent.
+        // Without `resend`, only requests that changed no data are resent, so treat them as unsent.
         to_resend.iter_mut().filter(|entry| !entry.resend).for_each(|entry| entry.sent = None);
 
         let first_to_fail = self.first_write_to_fail(&lost);
@@ -42,9 +42,10 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the id from which queued writes fail, because they may depend on a `lost` write.
     ///
-    /// The program may pipeline `create /a` and `create /a/b`, whereas a recipe awaits the writes
-    /// that it depends on. So the failures begin at the program's oldest lost or queued write. A
-    /// recipe's later write fails too: it may need `/a`. Writes that allow a resend are exempt.
+    /// The program may pipeline `create /a` and `create /a/b`, so if one write is lost, the next
+    /// must fail. A recipe awaits the writes that it depends on, so its own writes start no such
+    /// chain. Failures therefore begin at the program's oldest lost or queued write without
+    /// `resend`. From there on, a recipe's writes fail too, because they may need `/a`.
     fn first_write_to_fail(&self, lost: &[Entry<T>]) -> Option<RequestId> {
         if !lost.iter().any(Entry::is_write) {
             return None;

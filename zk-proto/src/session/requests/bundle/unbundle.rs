@@ -46,15 +46,15 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         }
 
-        // The first bundle sent to a server is a *trial*: it may not support `multiRead`. The gate
-        // records which operations still need a trial.
+        // A server may not support `multiRead`, so its first bundle is a *trial*: `gate` holds back
+        // later requests until the reply.
         let is_trial = ready.gate.is_trial(&first);
         if is_trial && header.err == ErrorCode::Ok {
             ready.gate.mark_supported(first.required_op, &ready.in_flight);
         }
         if may_be_caused_by_bundling(header.err) {
             if is_trial {
-                // Send no more bundles on this connection.
+                // No bundle has worked on this link, so send no more.
                 ready.bundles_reads = false;
             }
             // The bundle's size may be the cause, so this makes the next ones smaller.
@@ -99,7 +99,6 @@ impl<T, W: Clone> Session<T, W> {
             if remaining_count == 0 {
                 break;
             }
-            // The requests in flight exist only while the link is ready.
             let Phase::Ready(ready) = &mut self.phase else { break };
             let Some(next) = ready.in_flight.pop_front() else { break };
             read = next;
@@ -141,7 +140,7 @@ impl<T, W: Clone> Session<T, W> {
         if let Phase::Ready(ready) = &mut self.phase {
             let remaining_count = remaining_count.min(ready.in_flight.len());
             reads.extend(ready.in_flight.drain(..remaining_count));
-            // The gate may still count the reads as in flight.
+            // The reads are no longer in flight, so `gate` must not wait for them.
             ready.gate.forget_answered(ready.oldest());
         }
         for mut read in reads.into_iter().rev() {

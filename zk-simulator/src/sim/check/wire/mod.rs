@@ -98,8 +98,10 @@ struct Zxids {
     /// an unfinished earlier restore.
     min_set_watches: Zxid,
     /// The last zxid that the process had seen on read-only servers when it opened the connection.
-    /// A session that began on such a server cannot be resumed elsewhere. The client then asks for
-    /// a new one, but may keep this zxid in its connect request.
+    ///
+    /// A session that began on such a server cannot be resumed elsewhere, so the client asks for a
+    /// new one. The client may still remember this zxid, so its connect request may carry it
+    /// although the new session has had no reply.
     earlier_read_only: Zxid,
 }
 
@@ -309,7 +311,8 @@ impl WireChecker {
         let Some(connection) = self.connections.remove(&id) else { return };
         match connection.stage {
             // An unanswered handshake suggests a stalled server, which may apply a write long after
-            // the client has disconnected. Other checks then tolerate such writes.
+            // the client has disconnected. Log the handshake, so that other checks tolerate such
+            // writes.
             Stage::Connecting(session) => {
                 self.clients.refusal_log.handle_unanswered_handshake(session, now);
             }
@@ -323,6 +326,7 @@ impl WireChecker {
     fn record_restore_progress(&mut self, closed: &ConnectionChecker, now: Instant) {
         let was_throttled = self.was_set_watches_throttled(closed.process);
         if closed.may_be_restoring_watches(now) || was_throttled {
+            // Events may still be missing, so let the next restore start from the same zxid.
             self.clients.interrupted_set_watches.insert(closed.process, closed.zxids.min_set_watches);
         } else {
             self.clients.interrupted_set_watches.remove(&closed.process);

@@ -196,6 +196,7 @@ impl ClusterState {
     /// that arrived before the close.
     pub(super) fn handle_client_close(&mut self, client: usize, id: ConnectionId) {
         self.resume_heartbeats(client);
+        // The client may already have a newer connection, in which case its record must stay.
         if self.clients.get(&client).is_some_and(|client| client.connection == id) {
             self.clients.remove(&client);
         }
@@ -266,6 +267,7 @@ impl ClusterState {
                 break;
             }
             self.delayed.pop_first();
+            // The entry does not say in which direction bytes are due, so serve both.
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.link.wake_reader();
             }
@@ -303,8 +305,9 @@ impl ClusterState {
             if let Some(due) = connection.slow_request_due() {
                 self.delayed.insert((due, id));
             }
-            // If a fault dropped the request, the server has no output, so `finish_turn` would not
-            // close this connection.
+            // `finish_turn` visits only the connections that the server reports as ready. If a
+            // fault has dropped the request, the server has nothing to report, so close the cut
+            // connection here.
             if connection.is_cut_by_fault() {
                 self.send_and_close_if_ended(id, now);
             }
@@ -318,7 +321,8 @@ impl ClusterState {
     /// Moves the server's output for a connection to its link, and closes the connection if it has
     /// ended. A paused server only closes.
     fn send_and_close_if_ended(&mut self, id: ConnectionId, now: Instant) {
-        // A tap may react to the output with a fault that has to expire the session.
+        // A tap may react to the output with a fault that has to expire the session. A session
+        // cannot expire while its client skips heartbeats, so resume them first.
         self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {

@@ -7,9 +7,7 @@
 //! [`Fault::Outage`] makes the cluster refuse all clients. The struct [`Outage`] serves other
 //! faults, and keeps only one client from reconnecting.
 //!
-//! The tap's `recording` logs a test run, and limits the number of requests and other points at
-//! which a fault could be injected. A client may repeat its reads while it recovers from a fault,
-//! so `allow_polling` exempts such reads from that limit.
+//! The tap's `recording` is the log of a test run.
 
 use std::time::Duration;
 
@@ -37,8 +35,8 @@ const PAUSE_IN_TIMEOUTS: u32 = 2;
 /// isolation, which is the longest fault, and two more to reconnect.
 const RECOVERY_IN_TIMEOUTS: u32 = 6;
 
-/// The fraction of the session timeout for which a slow server is silent. Clients disconnect at two
-/// thirds.
+/// The fraction of the session timeout for which a slow server is silent. Clients disconnect after
+/// two thirds, so this stays just below that to keep the connection open.
 const SLOW_FRACTION: f64 = 0.6;
 
 impl Tap {
@@ -76,6 +74,9 @@ impl Tap {
         let tick = server.options().tick_time;
         // Servers expire sessions only at the end of a tick.
         let expired_at = now + timeout + tick;
+        // The recording limits a run's number of *fault points*, such as requests, at which a fault
+        // could be injected. A client that polls while it recovers could exceed that limit, so
+        // exempt its repeated reads until it has recovered.
         self.recording.allow_polling(timeout * RECOVERY_IN_TIMEOUTS);
         let since_client_received = now.saturating_since(link.last_arrival);
         self.record_duration(fault, timeout, tick, since_client_received);
@@ -114,7 +115,8 @@ impl Tap {
     fn orphan_session(&mut self, session: SessionId, timeout: Duration, outage_end: Instant, server: &mut Server) {
         self.cut_off_client(Outage { until: outage_end, is_silent: false });
         self.peer.fault_state().unresumable_session = Some(session);
-        // The old session must last until the client reconnects, possibly well after the outage.
+        // The old session must last until the client reconnects, possibly well after the outage. It
+        // gets no heartbeats meanwhile, so postpone the start of its timeout.
         let timeout_restarts_at = outage_end + timeout;
         server.renew_session(session, timeout_restarts_at);
     }
@@ -129,7 +131,8 @@ impl Tap {
     /// seen, because ZooKeeper never takes a session back to an older state.
     fn hide_unseen_changes(&self, variant: Variant, session: SessionId, server: &mut Server) {
         let last_seen = self.peer.fault_state().last_seen_zxid;
-        // `recent_changes` yields the newest change first.
+        // To lag by one change, the server must show the state after the second newest change.
+        // `recent_changes` yields the newest first.
         let second_newest = recent_changes(server, last_seen).nth(1).unwrap_or(last_seen);
         let visible_zxid = if variant == Variant::OneChangeBehind { second_newest } else { last_seen };
         server.fall_behind(session, visible_zxid);
@@ -157,7 +160,8 @@ impl Tap {
     /// advice in failure reports.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, since_client_received: Duration) {
         let (duration, recovery) = match fault {
-            // The delay is measured from when the client last received bytes.
+            // The silence is measured from when the client last received bytes, so part of it has
+            // already passed.
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(since_client_received), Duration::ZERO),
             // The crashed process's ephemeral nodes stay until its session expires.
             Fault::Crashed => (timeout + tick, Duration::ZERO),
