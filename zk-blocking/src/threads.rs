@@ -9,7 +9,8 @@ use std::{
     thread,
 };
 
-/// Runs a blocking function in a new thread, because it may take long and cannot be cancelled.
+/// Runs a blocking function in a new thread, so that the calling task can continue or time out
+/// meanwhile. Dropping the future does not cancel `work`.
 ///
 /// The thread wakes only the waker of the first poll, so the future must stay in one task. If
 /// `work` panics, the future never completes.
@@ -19,7 +20,7 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     let (sender, receiver) = mpsc::channel();
     let first_waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     thread::Builder::new().name("zk-resolve".into()).spawn(move || {
-        // This fails if the future was dropped.
+        // Sending fails only if the future was dropped, and then no task needs the result.
         _ = sender.send(work());
         first_waker.wake();
     })?;

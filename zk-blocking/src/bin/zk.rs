@@ -1,7 +1,8 @@
 //! The `zk` command-line tool: runs `zk-commands` with the blocking client.
 //!
 //! The closure is a [`zk_commands::BlockOn`]: it blocks until a future completes or a timeout
-//! passes, and need not report which.
+//! passes. The future stores its own output, so `zk-commands` detects a timeout by the missing
+//! output. The closure can therefore discard the result of `wait_timeout`.
 
 use std::process::ExitCode;
 

@@ -1,14 +1,16 @@
 //! The driver's [`Io`] on mio: sockets, the system's resolver, and a timer that the loop waits for.
 //!
-//! After every mio event, the loop polls the driver once, which is called a
-//! [turn](crate::MioDriver::turn). So the `poll_*` methods register no wakers.
+//! After every mio event, the event loop polls the driver once, which is called a
+//! [turn](crate::MioDriver::turn). A turn also follows when the timer is due. Neither needs a
+//! waker, so the `poll_*` methods register none.
 //!
 //! Reading an empty socket in each turn would waste a system call. So the [`Reactor`] increases
 //! its `generation` whenever new input may have arrived. A [`Connection`] that finds its socket
 //! empty stores the generation, and does not read again until it has changed.
 //!
-//! Between turns, the loop normally sleeps in mio's poll. A thread that waits for the only
-//! outstanding reply may call [`Reactor::read_ahead`] instead.
+//! Between turns, the loop normally sleeps in mio's poll, so a reply costs two system calls: the
+//! poll and the read. A thread that waits for the only outstanding reply may save the poll by
+//! blocking in the read, with [`Reactor::read_ahead`].
 
 use std::{
     future::poll_fn,
@@ -34,9 +36,7 @@ use crate::{
     threads::{in_thread, resolve},
 };
 
-/// If more time than this has passed since the last turn, sockets are read without an event: the
-/// process may have been stopped, and the driver must see what the server has sent meanwhile before
-/// it concludes that the server is silent.
+/// After a gap of this length between two turns, sockets are read without waiting for an event.
 const LONG_PAUSE: Duration = Duration::from_millis(10);
 
 /// Whether a read that does not fill the buffer counts as having emptied the socket. On Unix, later
@@ -88,6 +88,8 @@ impl Reactor {
 
     fn begin_turn(&self, now: Instant) {
         let mut state = self.state();
+        // The process may have been stopped while replies arrived. Have the sockets read even
+        // without an event, so that the driver does not conclude that the server is silent.
         if state.now + LONG_PAUSE <= now {
             state.generation += 1;
         }

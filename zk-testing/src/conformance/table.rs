@@ -4,7 +4,8 @@
 //! [`scenarios`](super::scenarios), which tests the [`Layer`] `Core`. `needs` lists the [`Need`]s
 //! of a scenario, or of all scenarios in the block.
 //!
-//! Most needs are server capabilities, but these only save time:
+//! A scenario runs only where its needs are met. Most needs are server capabilities. The following
+//! three instead shorten the test run, by skipping scenarios that could run:
 //!
 //! * `DefaultServerAndTransport`: the scenario is not repeated with other servers and transports.
 //! * `OptInForCpuTime`: it runs only with a filter or `--include-ignored`.
@@ -194,7 +195,8 @@ define_scenarios! {
     old_servers: Adapter {
         detecting_an_old_server_by_a_create_loses_no_request,
         detecting_an_old_server_by_a_watch_removal_loses_no_request,
-        // ClickHouse Keeper's recursive watch events name the watched path instead.
+        // On ClickHouse Keeper, a recursive watch's events name the watched path instead of the
+        // changed node.
         a_tree_is_followed_though_events_do_not_name_the_node needs [InMemoryServer],
         containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [InMemoryServer],
         a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],
@@ -226,7 +228,9 @@ define_scenarios! {
         a_holder_learns_how_many_numbers_are_left,
         a_lock_without_numbers_goes_by_the_order_of_creation,
         a_writer_without_a_number_downgrades_before_the_waiters,
-        // The default layout gives each item a distinct name. Those of the simple layout collide.
+        // Once the numbers run out, entries whose names differ only by number collide, as in the
+        // simple queue layout. The default layout gives each item a distinct name, so it still
+        // works.
         only_a_queue_with_its_own_names_works_without_numbers,
     }
     barriers: Recipe {

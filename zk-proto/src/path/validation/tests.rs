@@ -59,7 +59,8 @@ fn every_short_path_is_judged_as_java_judges_it() {
 /// non-ASCII text and names with a leading dot to the full check, even valid ones such as `/.a`.
 #[test]
 fn the_fast_path_treats_a_byte_the_same_at_every_position() {
-    // `is_plain` checks eight bytes at a time. This length has two full groups and a partial one.
+    // `is_plain` checks eight bytes at a time, so it could miss a pair such as `//` that spans two
+    // groups. Move each pair through a path with two full groups and a partial one.
     const PATH_BYTES: usize = 21;
     for (before, byte) in (0..=u8::MAX).flat_map(|byte| [(b'/', byte), (b'a', byte)]) {
         for at in 1..PATH_BYTES - 1 {
@@ -110,7 +111,8 @@ fn only_the_message_shortens_a_very_long_path() {
     assert_eq!(error.to_string(), expected);
 }
 
-/// The Java server's rule, which works on UTF-16 units.
+/// The Java server's rule. It checks UTF-16 units and forbids surrogates, so it rejects every
+/// character above U+FFFF, such as an emoji.
 fn java_accepts(path: &str) -> bool {
     const DOT: u16 = 0x2e;
     let units = path.encode_utf16().collect::<Vec<_>>();

@@ -100,7 +100,8 @@ impl StatusPublisher {
             // may have seen `InDoubt` even if this task has never published it.
             let has_reconnected = shared.node_seen_on_connection != connection;
             was_in_doubt = shared.status != LockStatus::Held || has_reconnected;
-            // The session was confirmed alive after the lapse, which `detect_lapse` must now skip.
+            // A leader recovers here. Ignore the old lapse, or `detect_lapse` would report it
+            // again.
             if shared.status == PRESUMED_LOST {
                 shared.ignore_lapses_before = session_confirmed_at;
             }
@@ -175,8 +176,9 @@ impl StatusPublisher {
         is_final(status, self.after_presumed_loss)
     }
 
-    /// Enables a [deadlock warning](super::own_blocker). A program that has seen `InDoubt` or
-    /// `Lost(Presumed)` may run `guard = lock.acquire().await?`, and wait behind its old guard.
+    /// A program that has seen `InDoubt` or `Lost(Presumed)` may run `guard =
+    /// lock.acquire().await?`, and wait behind its old guard. So this enables a [deadlock
+    /// warning](super::own_blocker).
     fn record_doubt(&self) {
         let is_first_doubt = self.shared.with(|shared| {
             let is_first = !shared.was_ever_in_doubt;

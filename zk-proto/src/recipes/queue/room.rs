@@ -47,8 +47,8 @@ impl Store {
             if waits_by_stat {
                 self.has_room_by_stat(self.stat().await?, limit).await
             } else {
-                // Uses no cached count: a stale one could make the queue look full, and fail a
-                // producer that does not wait.
+                // A stale foreign count could make the queue look full, and fail a producer that
+                // does not wait. So count afresh, which is also cheap if the limit is small.
                 self.has_fewer_entries_than(limit).await
             }
         };
@@ -61,7 +61,6 @@ impl Store {
         if has_room || !may_wait {
             return Ok(has_room);
         }
-        // Each round sets a new watch. Without a persistent one, the producer waits by list.
         loop {
             let watcher = if waits_by_stat { self.add_persistent_watch().await? } else { None };
             let has_room = match watcher {

@@ -151,8 +151,8 @@ impl Store {
         let switch = Switch { prior_pointer, name, release_write: ReleaseWrite::Publish, required_session: None };
         let attempt = self.apply_switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
-            // If the transaction was large, this may send tiny ones that change nothing. They keep
-            // a server's last 500 transactions small on average.
+            // A server keeps its last 500 transactions in memory, so large ones could fill its
+            // heap. Padding, if needed, displaces them with tiny ones that change nothing.
             let applied_transactions = 1;
             WriteBudget::new(&self.client).send_padding_transactions(&ops, applied_transactions);
         }

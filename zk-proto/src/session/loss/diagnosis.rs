@@ -47,7 +47,6 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
         let was_ended = expiry_reports.include_own_server(lost);
         return Verdict::likely(if was_ended { LossCause::EndedByServer } else { LossCause::LocalSession });
     }
-    // If neither the machine nor the program is to blame, `Outage` examines servers and network.
     silence
         .blame_suspended_machine(is_expired)
         .or_else(|| silence.blame_stalled_program())
@@ -77,9 +76,9 @@ impl ExpiryReports {
     /// Returns whether the server of the lost connection is among them.
     fn include_own_server(&self, lost: &LostLink) -> bool {
         match lost.reason {
-            // The client has left `zk-a` on purpose, perhaps for another server behind that name.
-            // So a report from `zk-a` is proof only together with one from `zk-b`, which makes the
-            // client double-check at the exact address that it has left.
+            // After a deliberate move, the old name may lead to another server, so its report alone
+            // proves nothing. But after a report from another name, the client asks the exact
+            // address that it has left. So require both.
             DisconnectReason::Left => self.from_same_name && self.from_other_name,
             _ => self.from_same_name,
         }
@@ -129,12 +128,12 @@ impl Silence {
         is_cause.then_some(Verdict { cause: LossCause::ProgramStalled { late }, is_certain })
     }
 
-    /// Returns the part that the servers or the network have caused.
+    /// Returns the silence that neither a late event loop nor the normal gap between heartbeats
+    /// explains. The servers or the network have caused this rest.
     fn remote(&self) -> Duration {
         self.awake.saturating_sub(self.late).saturating_sub(self.heartbeat_interval())
     }
 
-    /// This much silence is normal.
     fn heartbeat_interval(&self) -> Duration {
         self.timeout / 4
     }

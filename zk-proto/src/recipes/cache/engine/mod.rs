@@ -31,8 +31,8 @@
 //!
 //! The engine uses one recursive watch, or one-shot watches on each node. It falls back to those if
 //! the recursive watch is unsupported, denied or *noisy*: too many events are for nodes too deep to
-//! be cached. A resync must wait for the recursive watch, or it could miss changes. With one-shot
-//! watches, it starts as soon as the client is connected, because its reads set them.
+//! be cached. A resync must wait for the recursive watch, or it could miss changes. One-shot
+//! watches are set by the resync's own reads, so with them it needs only a connection.
 //!
 //! | situation | view | resync |
 //! |---|---|---|
@@ -142,8 +142,9 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Set from a lost read until the mirror has caught up. The session then also resends reads
-    /// that set a watch, and fails one that keeps causing disconnects.
+    /// Whether the session also resends reads that set a watch. It detects a read that keeps
+    /// causing disconnects by counting resends, so this is set from a lost read until the mirror
+    /// has caught up.
     resend_watched_reads: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,

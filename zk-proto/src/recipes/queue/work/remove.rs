@@ -56,8 +56,8 @@ impl WorkQueue {
         let store = &self.store;
         let is_cached = store.prepare_cached_list().await?;
         if is_cached {
-            // The events of all earlier changes arrive before this reply. They update the cached
-            // list, or invalidate it.
+            // The cached list may lag behind the server. The events of all earlier changes arrive
+            // before a reply, so after this read the list is either current or invalidated.
             store.stat().await?;
             if let Some(cached) = store.list_cache.names_with_id(id) {
                 return Ok(cached);
@@ -67,7 +67,7 @@ impl WorkQueue {
             in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
         // `children` is `None` if the queue's node is missing.
         let entries = store.name_format.parse_sorted(children.iter().flat_map(Children::iter));
-        // The length decides whether the next call caches the list.
+        // Only a long list is worth caching, so record the length for the next call.
         store.list_cache.set_listed_length(entries.len(), store.cache_list_above);
         let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
         Ok((session, with_id.map(|entry| entry.name.into()).collect()))

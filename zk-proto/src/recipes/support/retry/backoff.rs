@@ -55,7 +55,8 @@ impl Backoff {
     /// As `next_delay`, but requests that fail together count as one failure.
     fn next_shared_delay(&mut self, now: Instant) -> Duration {
         match self.last {
-            // Jitter at most halves a delay, so a request that fails this early is not a retry.
+            // A retry waits at least half the delay. A request that fails sooner is therefore part
+            // of the failure that was already counted, so the delay does not double.
             Some((began, delay)) if now < began + delay / 2 => delay,
             _ => self.next_delay(now),
         }

@@ -54,8 +54,9 @@ impl Outage<'_> {
         Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }))
     }
 
-    /// A server without a leader closes a handshake in every round through the server list. One
-    /// that shuts down closes only one, and then refuses.
+    /// Tells a missing leader from a shutdown. A leaderless server closes a handshake in every
+    /// round through the server list. A server that shuts down closes one and then refuses, so
+    /// there are soon more rounds of refusals than closes.
     fn has_close_in_each_round(&self) -> bool {
         let closed = self.closed_or_leaderless_count();
         let max_refusals_per_round = self.lost_link.server_count;
@@ -105,7 +106,8 @@ impl Outage<'_> {
         if is_majority_down && !is_brief {
             return Some(Verdict::likely(LossCause::NoQuorum { lasted: self.lasted }));
         }
-        // Only some servers have refused. A reconnect shows that one worked after all.
+        // Only some servers have refused. If the client has reconnected, a server was up, so report
+        // why the original connection broke.
         if self.has_reconnected {
             return Some(self.blame_lost_connection());
         }

@@ -184,21 +184,23 @@ impl Worker<Holding> {
     }
 
     fn check_loss_was_unavoidable(&self, guard: &LockGuard, session_timeout: Duration) {
-        // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
-        // loss is justified even though the server was reachable.
+        // The holder confirms its session with a `sync`. If the server throttles that request, the
+        // session stays unconfirmed, so the loss is justified even though the server was reachable.
         let since = self.now() - session_timeout;
         let was_throttled = self.net.borrow().checker.refusal_log().has_throttled(guard.session(), since);
         if was_throttled {
             return;
         }
         let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.process_number());
-        // Fails the run if that time exceeds half the session timeout, plus a tolerance.
+        // Half the session timeout, plus a tolerance, must be enough to confirm the session. If a
+        // quorum was reachable for longer, the loss was avoidable, so the run fails.
         self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
     }
 
     /// Keeps working for a session timeout, and checks that the client has kept the node meanwhile.
     async fn finish_work(&self, guard: &LockGuard, session_timeout: Duration) {
-        // The sleep fails if the client has ended.
+        // The node is ephemeral, so it need not outlive its client or session. Skip the check if
+        // the client has ended (the sleep then fails), or if the session has.
         if self.sleep(session_timeout).await.is_ok() && self.oracle(|oracle| oracle.is_alive(guard.session())) {
             self.require(self.committed_tree_has(guard.path()), || {
                 format!("{} was deleted while its holder was still working", guard.path())

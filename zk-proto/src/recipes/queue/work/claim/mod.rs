@@ -114,7 +114,8 @@ impl<'a> ClaimTarget<'a> {
         let create_parent =
             || ensure_path_with_mode(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(create_parent, || self.try_create());
-        // After a lost reply, `guard.create` calls `find` before it resends.
+        // After a lost reply, a resend could mistake this worker's claim for another's. So
+        // `guard.create` first calls `find`.
         let find = || async { Ok(find_by_token(client, session, claim_path, token).await?.map(CreateOutcome::found)) };
         match guard.create(create, find).await? {
             CreateOutcome::Created { czxid, item } => self.read_after_win(guard, czxid, item).await,
