@@ -96,13 +96,14 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
             }
             first = number;
         }
-        // Each pair of backslashes is an escaped backslash. An unpaired one continues the line. A
-        // line with only a backslash adds no text, so it does not begin a group.
+        // Each pair of backslashes is an escaped backslash, so only an odd number continues a line.
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         if backslashes % 2 == 0 {
             parts.push(line.into());
             lines.push((first, mem::take(&mut parts)));
         } else if line != "\\" {
+            // A line with only a backslash is skipped, because it adds no text and must not begin a
+            // group. Any other line is kept without its last backslash.
             parts.push(line[..line.len() - 1].into());
         }
     }

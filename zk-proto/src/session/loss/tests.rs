@@ -125,8 +125,8 @@ fn servers_are_down_only_if_each_of_them_refuses() {
     };
 
     assert_eq!(cause(&["b", "c", "a"], 20), "servers-down");
-    // Two of three servers are a majority. The client blames the quorum if the outage lasts at
-    // least 2 s, a third of the timeout. This one lasts 9 s.
+    // Two of three servers refuse, so "c" alone cannot form a quorum. That inference needs no
+    // probe, only an outage of at least 2 s, a third of the timeout. This one lasts 9 s.
     assert_eq!(cause(&["b", "a"], 20), "no-quorum");
     // Here the client has reconnected at once, so "c" must have been serving.
     assert_eq!(cause(&["b", "a"], 11), "server-closed");
@@ -136,7 +136,8 @@ fn servers_are_down_only_if_each_of_them_refuses() {
 fn the_longer_of_a_silence_and_an_election_is_the_cause() {
     let silent = lost(Silence, at(14));
 
-    // The silence takes 4 s, and the election only 2 s.
+    // "a" is silent for 4 s, from 10 s to 14 s. The closed handshakes, which may be an election,
+    // add only 2 s. So the silence is the cause.
     let Verdict { cause, .. } = diagnose_until(&[closed_handshakes(5, at(16))], &silent, at(16));
     assert!(matches!(cause, LossCause::ServerSilent { .. }), "{cause}");
 

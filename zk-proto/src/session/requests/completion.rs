@@ -39,7 +39,7 @@ impl<T, W: Clone> Session<T, W> {
         // A frame that was kept for a resend has counted towards the queue's size until now.
         self.send_queue.release_kept_frame(&entry);
         if entry.has_timeout {
-            // Restarts the timeouts of requests that do not count their time in the queue.
+            // Some timeouts exclude the wait behind other requests, so this reply restarts them.
             self.deadlines.note_reply(self.now);
             self.release_deadline(entry.has_timeout);
         }
@@ -51,7 +51,7 @@ impl<T, W: Clone> Session<T, W> {
             self.update_reply_stats(&entry, header.err, &body, sent);
             let is_get_data_or_children = bundle::fits_multi_read(entry.op);
             if is_get_data_or_children {
-                // These reads change no ephemeral node, but may have a declared maximum size.
+                // Reads may be bundled if the caller promises a small result, so check the promise.
                 if header.err == ErrorCode::Ok {
                     self.check_promised_size(entry.op, entry.promised_size, body.len());
                 }
@@ -106,7 +106,6 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Notes the ephemeral nodes that a request has created or deleted.
     #[inline(always)]
     fn track_ephemerals(&mut self, entry: &Entry<T>, header: &ReplyHeader, body: &Bytes) {
         self.ephemerals.note_reply(entry.id, entry.op, header, body, self.watches.hash_key);
@@ -169,6 +168,7 @@ impl<T, W: Clone> Session<T, W> {
                 _ => self.retry_removal(),
             },
             Internal::DeleteReceipt { path_hash } if error == ErrorCode::Ok => self.ephemerals.note_deleted(path_hash),
+            // A failed delete needs no retry: the recipe deletes its receipt too.
             Internal::DeleteReceipt { .. } | Internal::Sync | Internal::Auth(_) => {}
         }
         self.end_if_sasl_required(error);

@@ -64,8 +64,8 @@ pub(super) fn can_carry(kinds: KindSet, kind: WatchKind) -> bool {
         // carry a child watch. Nor can a persistent watch beside a recursive one: a server before
         // 3.9 keeps only one of the two (ZOOKEEPER-4466).
         WatchKind::Child => persistent && !recursive,
-        // Such a server leaves no choice here. So the session detects changes of unreadable
-        // children with extra requests: see the module `child_tracking`.
+        // A server before 3.9 cannot keep both, so the recursive watch must carry this one. The
+        // module `child_tracking` supplies the missing events for unreadable children.
         WatchKind::Persistent => recursive,
         WatchKind::PersistentRecursive => false,
     }

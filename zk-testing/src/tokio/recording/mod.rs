@@ -109,8 +109,9 @@ pub(super) struct Recording {
     /// Outside the mutex, because the panic hook sets it, and a thread may panic with `log` locked.
     cause: OnceLock<FailureCause>,
     failed: Notify,
-    /// Counts all steps, even those after a failure, which are not recorded. Outside the mutex, so
-    /// that the watchdog can read it without locking `log`.
+    /// The watchdog takes a rise of this count as a sign that the run has not stalled. So it
+    /// includes the steps after a failure, which `log` omits. Outside the mutex, so that the
+    /// watchdog can read it without locking `log`.
     activity_count: AtomicU64,
     /// The start of the run.
     origin: OnceLock<Instant>,
@@ -405,8 +406,8 @@ impl Recording {
     /// * In a run without faults, a fault-exempt client (`Cluster::reliable`) sends many requests
     ///   to set up the test or to check its result.
     ///
-    /// Runs with faults do count those requests. Their limit has room for them, because `explore`
-    /// raises it by twice the number of steps in the first run.
+    /// In a run with faults, the fault-exempt client's requests do count. Such a run has room for
+    /// them, because `explore` raises its limit by twice the steps of the run without faults.
     fn counts_toward_limit(&self, log: &Log, context: FaultContext) -> bool {
         let is_waiting_for_recovery = context.is_repeated_read && self.elapsed() < log.polling_allowed_until;
         let is_run_without_faults = self.plan.injections.is_empty();

@@ -84,7 +84,8 @@ impl MirroredTrees<'_> {
     }
 
     fn note_follow_limitations(&self, missing_quotas: usize) {
-        // The comparison warns only of counters that lag now, but `--follow` copies more children.
+        // With `--no-counters`, the comparison warns of counters that lag now. `--follow` copies
+        // more children later, which can make other counters lag, so warn of that in advance.
         if self.args.counters.no_counters {
             warn_once("counters may fall behind the numbers of new children, until a run without --no-counters");
         }
@@ -129,9 +130,8 @@ impl MirroredTrees<'_> {
         assume_source_limits(&mut plan, &comparison.quotas);
         let in_target = |path: &str| join_path(self.target.path, path);
         let mut lag_finder = LagFinder::new(self.source.session, self.target.session)?;
-        // The comparison reports two problems to `failures`, which both sessions share: a target
-        // path that is `Occupied` by an ephemeral node, and an unreadable node. `Compared` has no
-        // variant for the latter, so only the number of failures reveals it.
+        // `Compared` has no variant for an unreadable node. The comparison only reports such a node
+        // to `failures`, which both sessions share. So count the failures that it adds.
         let failures = &self.source.session.failures;
         let failures_before = failures.count();
         self.sync_and_compare(|compared| {
@@ -155,6 +155,7 @@ impl MirroredTrees<'_> {
             Ok(())
         })?;
         let new_failures = failures.count() - failures_before;
+        // Each `Occupied` path has added one failure too. Any further one is an unreadable node.
         comparison.has_unreadable_nodes = new_failures > comparison.blocked_by_ephemerals;
         comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
         comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.in_source));

@@ -143,8 +143,8 @@ impl Store {
 
 /// Returns whether a take continues after it has failed to acquire the consumer lock.
 ///
-/// The lock only avoids needless wake-ups. Consumers must still be able to drain a queue that is at
-/// its quota, and to wait for an item on a read-only server.
+/// A full quota or a read-only server prevents creating the lock's node, but consumers must still
+/// drain the queue or wait for items. The lock only avoids needless wake-ups, so they skip it.
 fn may_skip_lock(error: &Error) -> bool {
     matches!(error, Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))
 }

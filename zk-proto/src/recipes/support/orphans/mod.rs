@@ -85,11 +85,13 @@ pub(crate) fn record_created_nodes(
 /// search has to read the data of the session's nodes there.
 pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &str) {
     let Some(parent) = path::parent(path) else { return };
-    // The search ignores these zxids. They only decide which entry a full ledger evicts first.
+    // Claims have tags, so the search ignores this range. But a full ledger evicts the place whose
+    // range ends first, so end it at the latest zxid.
     record_created_nodes(client, session, Place::ClaimsBelow, parent, Zxid(0)..=client.last_zxid());
 }
 
-/// Forgets that a `KeptNode` at `path` was released, so that a new one there is not an orphan.
+/// The search deletes a node at the path of a released `KeptNode`. Forgets that release, so that
+/// the search spares a new node at `path`.
 pub(crate) fn forget_released_node(client: &Client, path: &str) {
     let place = Place::ReleasedNode(client.root().to_server(path).into());
     client.with_ledger(|ledger| ledger.places.remove(&place));

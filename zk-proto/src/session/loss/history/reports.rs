@@ -70,7 +70,8 @@ impl History {
             FactKind::DialsFailed { server, .. } => Some(server.clone()),
             _ => None,
         });
-        // `diagnose` needs a `LostLink`, and there is none. Pretend that one was closed at `since`.
+        // Dials have failed, but no connection was lost, as before the first connect. `diagnose`
+        // needs a lost connection, so pretend that one was closed at `since`.
         let placeholder = LostLink {
             link: crate::LinkId(0),
             server: failed_server?,

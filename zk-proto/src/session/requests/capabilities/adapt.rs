@@ -39,7 +39,7 @@ pub(in crate::session::requests) fn adapt(unsupported: OpSet, op: OpCode, frame:
             Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
         }
         OpCode::Multi => Some(Adapted { op, frame: adapt_multi(unsupported, flatten(frame))?, stat_fields: None }),
-        // The server lacks only the recursive mode, and this watch does not use it.
+        // The server lacks only the recursive mode, so other watches pass unchanged.
         OpCode::AddWatch if !unsupported.contains(op) && !is_recursive(&flatten(frame.clone())) => {
             Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None })
         }

@@ -12,8 +12,8 @@
 //! the program does not poll its futures. The session tries only once: the recipe's delete still
 //! follows, and handles all failures.
 //!
-//! The exception is `Queue::take`, which needs its receipt until the caller has the item.
-//! It then calls `delete_receipt_early` itself.
+//! `Queue::take` needs its receipt until the caller has the item, so the session leaves that
+//! receipt alone. The take calls `delete_receipt_early` later.
 //!
 //! `docs/decisions/0020-the-session-deletes-receipts-early.md` describes the trade-offs.
 
@@ -38,8 +38,8 @@ const ANY_VERSION: i32 = -1;
 impl<T, W: Clone> Session<T, W> {
     /// Returns whether a burst of requests is queued.
     ///
-    /// An ACL may allow creates but forbid deletes. A burst would create all its receipts before
-    /// the first delete fails, so recipes then make each transaction test the ACL.
+    /// If an ACL allows creates but forbids deletes, a burst would leave all its receipts behind.
+    /// So each transaction then creates, deletes and recreates its receipt, which that ACL refuses.
     #[cfg(feature = "recipes")]
     pub(crate) fn has_long_send_queue(&self) -> bool {
         self.send_queue.len() > MAX_RECEIPTS_IN_FLIGHT
@@ -69,7 +69,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Queues the delete of a receipt ahead of the callers' requests. `path` includes the chroot.
     pub(crate) fn delete_receipt_early(&mut self, path: &str) {
-        // `ephemerals` needs this hash to forget the node. It shares its hash key with `watches`.
+        // `ephemerals` knows the node by this hash, for which it uses the key of `watches`.
         let path_hash = self.watches.hash_key.hash(path.as_bytes());
         self.submit_internal(OpCode::Delete, Internal::DeleteReceipt { path_hash }, |out| {
             out.text(path);

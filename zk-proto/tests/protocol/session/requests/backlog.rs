@@ -155,7 +155,8 @@ fn an_acl_is_refused_if_its_auth_entries_could_expand_past_twice_the_frame_limit
 
 #[test]
 fn the_expansion_of_a_single_auth_entry_is_not_checked() {
-    // By the formula above, the request would grow to 298 bytes: over twice this limit.
+    // The session checks the expansion only for two or more `auth` entries. So it accepts this
+    // request, although its estimate (26 + 16 + 256 = 298 bytes) would be over twice the limit.
     let frame_limit = 100;
     submit_auth_acl(1, frame_limit).unwrap();
 }
@@ -249,7 +250,7 @@ fn withdrawn_requests_hold_no_memory() {
 
 #[test]
 fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
-    // Without the window, the whole burst is in flight at once.
+    // The adaptive window limits the requests in flight. Turn it off to send the burst at once.
     let mut pair = Pair::connected_with(without_adaptive_window());
     let measured = measure(|| {
         for _ in 0..1_000 {

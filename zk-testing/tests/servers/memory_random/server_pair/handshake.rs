@@ -68,7 +68,9 @@ impl ServerPair {
     /// Checks that the real server closes each connection that the in-memory server has closed,
     /// such as the previous connection of a resumed session.
     fn compare_closed_connections(&mut self) -> Result<(), Difference> {
-        // The in-memory server's output, including its closes, is what the real one must match.
+        // Queue the in-memory server's pending output, including its closes, as what the real
+        // server must match. That output results from the handshake, so there is no request to
+        // pass.
         let sent_request = None;
         self.queue_expected_output(sent_request);
         self.send_batch_and_compare()
@@ -108,8 +110,8 @@ impl ServerPair {
             // There is no session to resume yet, so ask for a new one.
             RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
             RequestedSession::Existing { number, has_correct_password } => {
-                // A failing test is rerun with steps removed, so this session may never have been
-                // opened. The number then wraps around.
+                // To shrink a failing test, it is rerun with steps removed, perhaps including the
+                // step that opened this session. So wrap the number to pick a known session.
                 let known = credentials_of(&self.sessions[number % self.sessions.len()]);
                 let passwd = if *has_correct_password { known.passwd.clone() } else { wrong_password() };
                 (known.id, passwd)

@@ -83,7 +83,7 @@ impl ClaimedItem<'_> {
     /// Those of the reads before the transaction.
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
         let Self { store, claim, item, .. } = *self;
-        // `entry_exists` compares the `czxid`, so it ignores a newer entry with the same name.
+        // A delete goes by name, so first check by `czxid` that the entry is still this item's.
         if self.may_delete_wrong_entry() && !store.entry_exists(item).await? {
             return self.explain_missing_item().await.map(SendOutcome::Finished);
         }
@@ -127,11 +127,11 @@ impl ClaimedItem<'_> {
     /// gone.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
-        // `fenced` begins with a check of the claim, or one that always fails if the claim's status
-        // is `Lost`. Build it first, so that the `match` sees any such loss too.
+        // If the claim's status is `Lost`, `fenced_multi` uses a check that always fails. The
+        // status can change at any time, so read it afterwards, or the `match` could miss that.
         let fenced = claim.fenced_multi();
         match claim.status() {
-            // The claim is either checked, or certainly lost, so that the transaction must fail.
+            // The server checks a claim that may be held. For one that is gone, failing is right.
             LockStatus::Held | LockStatus::InDoubt { .. } | LockStatus::Lost(Loss::SessionOver | Loss::Removed) => {
                 Ok(Some(fenced))
             }

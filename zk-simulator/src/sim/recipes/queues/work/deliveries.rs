@@ -27,7 +27,7 @@ impl Worker<WorkScript> {
         let prefix_len = priority_prefix_len(path::name(item.path()));
         let has_same_priority =
             |entry: &str| path::name(entry).get(..prefix_len) == path::name(item.path()).get(..prefix_len);
-        // `item.id()` is the `czxid` of the item's entry.
+        // `item.id()` is the `czxid` of the item's entry, so an entry with a lower one is older.
         let skipped = self
             .entries_unclaimed_since(paths, zxid_before_take)
             .into_iter()
@@ -112,8 +112,10 @@ impl Worker<WorkScript> {
 
     /// Detects the race of a queue without a delivery limit.
     ///
-    /// An operator deletes worker A's claim, and worker B claims the item. A has not noticed, and
-    /// acknowledges it. With a limit, each claim raises the entry's version, so A's delete fails.
+    /// An operator deletes worker A's claim, and worker B claims the item. A claim is named after
+    /// its entry, so B's claim has the same path. A can therefore still acknowledge the item while
+    /// B receives it. A delivery limit prevents that: B's claim then raises the entry's version, so
+    /// A's delete fails.
     fn could_former_holder_ack(&self, delivery: &Delivery) -> bool {
         self.shared.ledger.borrow().operator_deletes.contains(delivery.claim())
     }
