@@ -32,8 +32,8 @@ pub(super) struct SharedState {
     /// The number of the connection on which a server last confirmed the node. `None` if the client
     /// had no read-write connection when this was recorded.
     pub(super) node_seen_on_connection: Option<u64>,
-    /// The latest time at which the session was known to be alive when the guard became held.
-    /// The session has survived any earlier lapse.
+    /// The session's last confirmation at the time when the guard became held. The session has
+    /// survived any earlier lapse, so such a lapse must not end this guard.
     pub(super) ignore_lapses_before: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
@@ -59,7 +59,6 @@ pub(super) struct WorkState {
 }
 
 impl SharedState {
-    /// Returns the state of a guard that is acquired now.
     pub(super) fn new(
         status: LockStatus,
         after_presumed_loss: AfterPresumedLoss,

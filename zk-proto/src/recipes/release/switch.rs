@@ -107,7 +107,7 @@ impl Store {
         };
         loop {
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
-                // Retry. `send` has already waited if necessary.
+                // Retry at once: `send` has already waited for any back-off or new session.
                 WriteAttempt::NotApplied if switch.is_session_usable(&self.client) => {}
                 attempt => return Ok(attempt),
             }
@@ -169,8 +169,8 @@ impl Store {
             return Ok(verdict);
         }
         // The release's node proves nothing, so look for `new_data` in the pointer. If the switch
-        // was to create the pointer, also read the parent: its `pzxid` changes even if the pointer
-        // was created and deleted again.
+        // was to create the pointer, a missing pointer may have been created and deleted again.
+        // That would change the parent's `pzxid`, so read the parent too.
         let parent = match switch.prior_pointer {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,

@@ -68,8 +68,9 @@ fn which_replies_confirm_the_session_depends_on_the_server() {
         Case { before: AnyReply, message: Read, error: NoNode, confirms: true, after: AnyReply },
         Case { before: AnyReply, message: Write, error: SessionMoved, confirms: false, after: AnyReply },
         Case { before: AnyReply, message: Ping, error: SessionExpired, confirms: false, after: AnyReply },
-        // An overloaded server throttles (refuses) a `sync` without asking its leader. For a
-        // caller's `sync`, that reply counts, just as `NoNode` does.
+        // An overloaded server throttles (refuses) a `sync` without asking its leader. The client
+        // does not rely on a caller's `sync` to check the leader, so that reply counts like any
+        // other, and the rule stays.
         Case { before: AnyReply, message: Sync, error: ThrottledOp, confirms: true, after: AnyReply },
         // A throttled periodic `sync` has failed to check the leader, so the rule gets stricter.
         // This one reply still counts: the margin covers one `sync` interval without a check.
@@ -150,7 +151,8 @@ fn a_holder_leaves_a_silent_server_in_time_to_reconnect() {
     }
 }
 
-/// Even with a slow connect or a large margin, the server gets time to answer the ping sent at 3 s.
+/// A slow connect or a large margin makes a holder leave earlier, possibly before a healthy server
+/// can answer the ping sent at 3 s. So the tolerated silence has a lower bound.
 #[test]
 fn a_holder_tolerates_silence_for_at_least_a_third_of_the_timeout() {
     let min_silence = 4_000;

@@ -116,8 +116,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         run_with_short_session(async |env| {
             let lock = if reuses_names { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
-            // Keep back-offs out of the measurement. There is none if the lost connection has
-            // lasted at least a second.
+            // The client backs off before reconnecting if the lost connection lasted less than a
+            // second. That would add to the measured time, so let the connection last longer.
             env.sleep_ms(2_000).await;
             env.disconnect_at_next(OpCode::Delete, loss);
 
@@ -286,9 +286,9 @@ fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     // The first join creates `/g/me`, and the server stalls before it replies. The join is
     // cancelled, so the client deletes the node after the reconnect.
     //
-    // The client keeps checking `/g/me`, in case the stalled create is yet to arrive. Meanwhile,
-    // the program creates `/g/me` again, with `create` or a second `join`. The client must not
-    // mistake this node for the late one and delete it.
+    // The client got no reply, so it assumes that the create may still arrive, and keeps checking
+    // `/g/me`. Meanwhile, the program creates `/g/me` again, with `create` or a second `join`. The
+    // client must not mistake this node for the late one and delete it.
     for is_plain_create in [false, true] {
         run_with_short_session(async |env| {
             env.other_client.create("/g", b"").await.unwrap();

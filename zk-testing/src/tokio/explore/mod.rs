@@ -310,7 +310,8 @@ impl Explorer {
         panics::install_hook();
         let (stall_limit, fault_point_limit) = match self.time_limit {
             None => (STALL_LIMIT, FAULT_POINT_LIMIT),
-            // Each fault point is a step, so this leaves only the limit on steps.
+            // An explicit time limit lifts the limit on fault points. Each fault point is a step,
+            // so allowing `STEP_LIMIT` of them leaves only the limit on steps.
             Some(_) => (LONG_STALL_LIMIT, STEP_LIMIT),
         };
         let mut exploration = Exploration {
@@ -370,7 +371,7 @@ struct Exploration<'a, 'f> {
     watchdog: Watchdog,
     fault_point_limit: usize,
     time_limit: Duration,
-    /// The runs charged to the budget so far. Starts at 1, and grows as faults are chosen.
+    /// The runs charged to the budget so far. Starts at 1, for the run without faults.
     planned_runs: usize,
     summary: Summary,
 }
@@ -393,6 +394,8 @@ impl Exploration<'_, '_> {
     /// again. The first run determines where single faults can go, and the limits of later runs.
     fn run_all(&mut self) -> Result<(), Failure> {
         let first = self.run_and_check(FaultPlan::default(), None)?;
+        // Recovering from a fault takes extra time and requests, so later runs may use twice as
+        // much as the first run did, plus a fixed allowance.
         self.time_limit = self.options.time_limit.unwrap_or(first.elapsed * 2 + HOUR);
         self.fault_point_limit += first.steps.len() * 2;
         if !first.has_fault_targets() {
@@ -426,6 +429,7 @@ impl Exploration<'_, '_> {
         let mut baselines = Vec::new();
         for (baseline, injection) in self.sample_next_faults(std::slice::from_ref(fault_free)) {
             let run = self.run_and_check(baseline.plan.with_fault(injection), Some(baseline))?;
+            // A run that never reached its planned fault has no first fault for a pair.
             if self.options.has_pairs && run.unreached_fault().is_none() {
                 baselines.push(self.baseline(run));
             }

@@ -56,7 +56,8 @@ impl Engine {
         self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            // Reads that set a watch are resent only while the cache recovers from a lost read.
+            // After a lost read, the session resends even reads that set a watch, to detect one
+            // that causes disconnects. No lost read is left now, so that can stop.
             self.stop_resending_watched_reads();
         }
         self.schedule_retries(&summary);
@@ -79,7 +80,6 @@ impl Engine {
             // Wakes any `synced` call that waits for this retry, so that it returns the error.
             self.retry_trigger.report_failed_read();
         }
-        // Store a future that completes when an early retry is due.
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
             let retry_trigger = self.retry_trigger.clone();
@@ -133,8 +133,8 @@ impl Engine {
         if self.should_try_recursive_watch(summary) {
             self.start_new_recursive_watch();
         }
-        // While the engine is waiting for a recursive watch, a resync could still miss events. It
-        // starts one when that watch is set, on `Input::WatchAdded`.
+        // A root that is readable again needs a resync. But until a requested recursive watch is
+        // set, the resync could miss events, so leave it to `Input::WatchAdded` in that case.
         let is_waiting_for_watch = matches!(self.watch, Watch::Recursive { watcher: None, .. });
         if summary.progress == Progress::RootReadableAgain && !is_waiting_for_watch {
             self.start_resync();
@@ -152,7 +152,6 @@ impl Engine {
             None => summary.has_long_list && self.is_children_cache() && self.is_connected,
             // The client can read the root again, so it may be allowed to watch the root too.
             Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
-            // Replies have no bearing on these reasons.
             Some(FallbackReason::Unsupported | FallbackReason::IrrelevantEvents(_)) => false,
         }
     }

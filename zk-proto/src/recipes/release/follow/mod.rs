@@ -53,7 +53,7 @@ enum ReadOutcome {
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
-    /// As `Damaged`, but the pointer has changed during the read.
+    /// The release looks damaged, but the pointer has changed since, so this is no error.
     PointerChanged,
     /// The pointer is missing or unchanged.
     Skipped,
@@ -100,7 +100,7 @@ impl<C: ReleaseCodec> Follower<C> {
             };
             let is_refused_or_damaged = matches!(outcome, ReadOutcome::Refused(_) | ReadOutcome::Damaged(_));
             let retry_timer = backoffs.retry_timer(&self.client, &outcome);
-            // The outcome belongs to `pointer`, but the staleness comes from `latest_pointer`.
+            // The read was for `pointer`, but only `latest_pointer` shows if the view is stale now.
             self.publish(&pointer, &latest_pointer, outcome);
             if is_refused_or_damaged {
                 // Wakes the callers of `FollowedRelease::ready` that wait for this read.
@@ -169,7 +169,8 @@ impl<C: ReleaseCodec> Follower<C> {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
-        // Old releases get deleted, so this one counts as damaged only if it is still current.
+        // If the pointer has changed, a client may be deleting this release as outdated. So report
+        // damage only if the pointer is unchanged.
         match self.client.exists(&self.paths.current).resend().await {
             Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer.revision() => Ok(ReadOutcome::Damaged(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::PointerChanged),

@@ -3,8 +3,8 @@
 //! A write that is too large for the server, for example, breaks the connection each time. But a
 //! write can also be lost through no fault of its own, and that must not use up its attempts.
 //!
-//! The first loss always counts. Each resend carries the count, which makes the session judge any
-//! further loss, and fail the resend with:
+//! The session judges the cause of a loss only for a resend, which carries a count above zero. So
+//! the first loss always counts. The session fails a lost resend with:
 //!
 //! * `Error::LostRepeatedly` if the write may be the cause. This loss counts.
 //! * `Error::Lost` otherwise, for example if the write was still queued. This loss does not count.

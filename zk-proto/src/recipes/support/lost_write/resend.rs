@@ -67,8 +67,8 @@ impl LateWriteTracker {
     /// delete too. If the node still exists, resends the delete in two cases:
     ///
     /// * A server may have stalled (`may_be_late`).
-    /// * The client has left `session`. If that is *local* (known to one server only) or on
-    ///   ClickHouse Keeper, it may still be alive, so its lost delete can still land.
+    /// * The client has left `session`. A session that is local to one server, or on ClickHouse
+    ///   Keeper, may stay alive after that, so its lost delete can still land.
     ///
     /// `exists` checks, after a `sync`, whether the same node still exists. If the node is gone,
     /// the verdict is `Unknown`, because any client may have deleted it. It is also `Unknown` if
@@ -95,7 +95,7 @@ impl LateWriteTracker {
                 Err(Error::Server(ErrorCode::NoNode)) => return Ok(Verdict::Unknown),
                 // The node has changed, so the lost delete would fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
-                // The resend got no reply either.
+                // The resend got no reply either, so check the node again.
                 Err(error) if error.code().is_none() => {}
                 // The server has refused the resend, but the lost delete may land late.
                 Err(_) if self.may_be_late(client) => return Ok(Verdict::Unknown),

@@ -129,7 +129,7 @@ impl OwnNode {
     }
 
     /// Deletes the node once the lost transaction that `tracker` follows can no longer arrive (40 s
-    /// by default). That transaction creates the same node, so until then it fails.
+    /// by default). Until then, the node must stay, so that the transaction fails to create it.
     pub(crate) fn delete_after_longest_stall(mut self, tracker: LateWriteTracker) {
         if let Some(node) = self.take_for_removal() {
             tracker.remove_after_longest_stall(&self.client, self.session, node);
@@ -163,7 +163,6 @@ impl OwnNode {
         })
     }
 
-    /// Has the client delete any node that a late create makes.
     pub(super) fn remove_if_created_late(&mut self) {
         if let Some(late_create) = self.late_create.take() {
             late_create.remove_if_created_late(&self.client, self.session);
@@ -193,7 +192,6 @@ impl OwnNode {
         self.created
     }
 
-    /// Returns the client's connection count before the node was created.
     pub(crate) fn connection_count(&self) -> u64 {
         self.connections
     }
@@ -241,7 +239,8 @@ impl Removable for ReleasedNode {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         self.to_delete.try_remove(client, session).await?;
-        // Do this last: a create still in flight when the removal began may since have been lost.
+        // The create may have been in flight when the removal began, and been lost since. So only
+        // now can the tracker tell whether a late create is possible.
         if let Some(late_create) = &self.late_create {
             late_create.remove_if_created_late(client, session);
         }

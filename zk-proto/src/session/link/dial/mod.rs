@@ -31,8 +31,8 @@ impl<T, W: Clone> Session<T, W> {
         self.cancel_status_probe();
         self.record_dial();
         let mut server = self.rotation.next(&mut self.rng);
-        // With no session to resume, the driver must look the name up again. A stale address could
-        // grant a new session in the wrong ensemble.
+        // A cached address may now belong to another ensemble, which would grant a new session. So
+        // with no session to resume, this flag makes the driver look the name up again.
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
         let deadline = self.now + self.attempt_timeout();
         let id = self.new_link_id();

@@ -110,7 +110,7 @@ impl Probe {
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
-                // A server with a leader serves this session unless its zxid is behind.
+                // With a leader, the server may still be behind the session, so get its zxid.
                 parse_last_zxid(input)
             }
         }
@@ -160,7 +160,6 @@ impl<T, W: Clone> Session<T, W> {
         if probe.question == Question::IsServing {
             return;
         }
-        // The other probes seek a better server, or test whether all servers are behind.
         let is_connected = matches!(self.phase, Phase::Ready(_));
         match answer {
             Answer::Writable => self.move_to_probed(&probe.server),
@@ -168,7 +167,8 @@ impl<T, W: Clone> Session<T, W> {
             // behind, the session ends.
             Answer::LastZxid(zxid) if zxid < self.last_zxid => self.handle_server_behind(probe.server),
             Answer::LastZxid(_) if self.seeks_preferred_server() => self.move_to_probed(&probe.server),
-            // This server is not known to be behind, so the test of all servers starts over.
+            // Without a connection, the probe tests whether all servers are behind. This server may
+            // not be, so the test starts over.
             Answer::LastZxid(_) | Answer::Inconclusive if !is_connected => self.closed_handshakes = None,
             // No better server was found, so keep the current connection.
             Answer::LastZxid(_) | Answer::Inconclusive | Answer::ServerStatus(_) => {}

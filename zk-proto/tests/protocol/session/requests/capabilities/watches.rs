@@ -64,8 +64,9 @@ fn a_marshalling_error_marks_add_watch_as_unsupported() {
     pair.refuse(&sent, ErrorCode::MarshallingError);
     assert_eq!(pair.take_events(), ["p: Server(Unimplemented)"]);
 
-    // The second `addWatch` fails without being sent. But the refusal did not show that the server
-    // is old, so the even newer `whoAmI` is still sent.
+    // The session remembers the refusal, so the second `addWatch` fails without being sent. A
+    // server too old for `addWatch` (3.6) would lack `whoAmI` (3.7) too. But `MarshallingError`
+    // does not show that the server is old, so the session still sends `whoAmI`.
     pair.watch(&persistent, 'q', "q");
     pair.submit(&WhoAmI, 'w');
     assert_eq!(pair.take_ops(), [OpCode::WhoAmI], "only addWatch is unsupported");

@@ -111,8 +111,9 @@ impl Ledger {
         // `None` means that the entry had no claim.
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
         // Suppose that an operator deletes worker A's claim, and worker B claims the item. A may
-        // mistake B's claim for its own, and delete it. With `max_claims`, this cannot happen: B
-        // has raised the entry's version, so A's transaction fails.
+        // mistake B's claim for its own, and delete it. The check allows that only without
+        // `max_claims`. With that option, B has raised the entry's version, so A's transaction must
+        // fail.
         let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
         let may_be_operator = self.operator_deletes.contains(&*change.path);
         let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;
@@ -166,7 +167,8 @@ fn check_diverted(
     oracle: &Oracle,
 ) -> Result<(), Violation> {
     let zxid_before = Zxid(change.zxid.0 - 1);
-    // This includes the claim of the worker that diverts the item.
+    // Each claim raises the entry's version, so the version is the number of claims. A worker also
+    // claims the item in order to divert it, so that number must exceed `max_claims`.
     let times_claimed = moved_from.and_then(|path| oracle.node_at(path, zxid_before)).map(|entry| entry.version);
     // Without `max_claims`, claims leave the version at 0, so a dead letter fails this check.
     let allowed_claims = i64::from(script.max_claims.unwrap_or(0));

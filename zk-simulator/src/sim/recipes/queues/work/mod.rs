@@ -100,7 +100,8 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // `max_claims` turns off the optimization that bursts test.
+        // Bursts test how a consumer tries several entries at a time. With `max_claims`, consumers
+        // never do that, so such runs have no bursts.
         let take_in_bursts = max_claims.is_none() && rng.once_in(3);
         let processes = Processes { take_in_bursts, ..Processes::default() };
         let ledger = RefCell::default();
@@ -324,8 +325,9 @@ impl Worker<WorkScript> {
         };
         let scope = self.call_scope(&[paths.queue]);
         let on_poll = || {};
-        // Both checks below assume that the take saw everything up to `zxid_before`. ZooKeeper
-        // guarantees that only within one session.
+        // `check_order` and `check_nothing_was_free` assume that the take saw everything up to
+        // `zxid_before`. ZooKeeper guarantees that only within one session, so both checks are
+        // skipped if the session has changed during the take.
         match self.shared.processes.run_take(self, paths.queue, attempt, call, on_poll).await {
             Ok(TakeOutcome::Got(delivery)) => {
                 let is_same_session = session == Some(delivery.session());
