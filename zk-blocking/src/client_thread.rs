@@ -199,7 +199,9 @@ impl ClientThread {
         if !should_drive {
             return;
         }
-        // `should_stop` is first called after a turn, so the driver has seen the queued request.
+        // The caller drives only while exactly one reply is outstanding. Its request may still be
+        // queued, and so not counted yet. That does not stop the caller early, because
+        // `run_loop_until` gives the driver a turn before it first calls `should_stop`.
         let expects_single_reply = || (self.outstanding_replies)() == 1;
         let should_stop = || is_done() || !expects_single_reply();
         let mut event_loop = self.take_over();
@@ -213,7 +215,8 @@ impl ClientThread {
         if is_caller_still_waiting || (self.outstanding_replies)() > 0 {
             self.hand_over_to_background();
         } else if was_parked {
-            // The background thread resumes its checks, and takes over when the reservation ends.
+            // No reply is outstanding, so the loop stays reserved. But the background thread sleeps
+            // without a timeout, and would miss the end of the reservation unless it is woken.
             self.unpark_background();
         }
     }
@@ -332,7 +335,8 @@ impl ClientThread {
             if self.undisturbed_sleeps.load(Relaxed) >= SLEEPS_BEFORE_BLOCKING_READ {
                 let has_input = driver.read_ahead();
                 if !has_input {
-                    // The next sleeps use the poll.
+                    // The read has timed out or was not possible, so it saved nothing. Go back to
+                    // the poll, which other threads can interrupt.
                     self.undisturbed_sleeps.store(0, Relaxed);
                 }
                 return;
@@ -393,8 +397,9 @@ pub(crate) fn take_client_to_drive() -> Option<Arc<ClientThread>> {
 impl Wake for ClientThread {
     fn wake(self: Arc<Self>) {
         let is_inside_wait = ThreadRole::current() == ThreadRole::InWait;
-        // A thread in `wait` takes over a free loop after polling its future. Should that future
-        // block, the background thread takes over after `TAKEOVER_DELAY`.
+        // A thread in `wait` takes over a free loop after polling its future, so no other thread
+        // needs to be woken. Even if that future blocks, the driver still runs: the background
+        // thread takes over after `TAKEOVER_DELAY`.
         let will_take_over = is_inside_wait && !self.has_or_expects_owner();
         if !will_take_over {
             self.notify();

@@ -127,9 +127,11 @@ macro_rules! conformance_if_for {
         $crate::conformance_if_for! { $setting [$($group_needs)* $($need)*] $body }
     };
 
-    // These settings select the same scenarios as another one, but run them on their own server.
+    // The next three settings select the same scenarios as another setting, so they reuse its
+    // rules. That affects only the selection: `$body` still runs in the original setting.
     (MemoryInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { Memory38 $needs $body } };
-    // Like `MemoryBySingleBytes`, these two are too slow to count as a `FastConnection`.
+    // These two are too slow for large amounts of data. So they use the rules of
+    // `MemoryBySingleBytes`, which also exclude the scenarios that need a `FastConnection`.
     (MemoryByIoOfSingleBytes $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
     (RealInRandomPieces $needs:tt $body:tt) => { $crate::conformance_if_for! { MemoryBySingleBytes $needs $body } };
 
@@ -151,13 +153,15 @@ macro_rules! conformance_if_for {
     ($other:ident [Ensemble $($rest:ident)*] $body:tt) => {};
     ($other:ident [Throttling $($rest:ident)*] $body:tt) => {};
 
-    // To avoid redundant runs, `InMemoryServer` scenarios run only in `Memory`.
+    // These scenarios need an in-memory server to inject faults. Several settings have one, but one
+    // run is enough, so only `Memory` accepts this need.
     (Memory [InMemoryServer $($rest:ident)*] $body:tt) => {
         $crate::conformance_if_for! { Memory [$($rest)*] $body }
     };
     ($other:ident [InMemoryServer $($rest:ident)*] $body:tt) => {};
 
-    // Likewise, `DefaultServerAndTransport` scenarios run only in `Memory` and `Real`.
+    // These scenarios take seconds or configure their own servers, and would test nothing new in
+    // further settings. So they run only in `Memory` and `Real`.
     (Memory [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {
         $crate::conformance_if_for! { Memory [$($rest)*] $body }
     };
@@ -166,7 +170,8 @@ macro_rules! conformance_if_for {
     };
     ($other:ident [DefaultServerAndTransport $($rest:ident)*] $body:tt) => {};
 
-    // Recipes are not repeated on 3.8. They do no IO themselves, so they skip split bytes too.
+    // Recipes do no IO themselves, so splitting the byte stream would test nothing new about them.
+    // They are not repeated on the imitation of 3.8 either.
     (Memory38 [Recipe $($rest:ident)*] $body:tt) => {};
     (MemoryBySingleBytes [Recipe $($rest:ident)*] $body:tt) => {};
 

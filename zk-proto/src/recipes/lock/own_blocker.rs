@@ -33,8 +33,8 @@ struct WaitingAcquires(Arc<Wakers>);
 /// races this future against the acquire; it never completes.
 pub(crate) async fn warn_if_blocked_by_own_guard<T>(client: &Client, parent: &str) -> T {
     if cfg!(feature = "tracing") {
-        // If the client ends, the acquire returns that error. Boxing keeps the acquire's future
-        // small.
+        // The acquire itself reports if the client ends, so ignore that error. Boxing keeps the
+        // acquire's future small.
         _ = Box::pin(warn_when_blocked(client, parent)).await;
     }
     pending().await
@@ -87,8 +87,8 @@ async fn wait_for_possible_blocker(client: &Client, parent: &str) -> StatusReade
     let mut registration = acquires.0.registration();
     poll_fn(|cx| {
         registration.register(cx);
-        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest,
-        // which the registry yields first.
+        // A disconnect puts all existing guards in doubt. So if any guard was in doubt, the oldest
+        // was too. The registry yields that one first.
         let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| may_block_acquire(client, guard));
         match oldest {
             Some(guard) if guard.shared.with(|shared| shared.was_ever_in_doubt) => Poll::Ready(guard),
@@ -103,7 +103,7 @@ fn may_block_acquire(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.shared.get();
     // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
-    // The client deletes an abandoned node by itself. A `deleter` has already begun.
+    // The client deletes the node itself if the program has given it up, or a delete has begun.
     let will_be_deleted = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !will_be_deleted && client.session() == Some(shared.session)
 }

@@ -58,7 +58,8 @@ impl WriteGuard {
         // call leaves no node behind.
         let write_node = guard.into_own();
 
-        // The reader's name has a unique prefix, and a number that keeps it ahead of the waiters.
+        // A new sequence number would put the reader behind the waiters, so derive its number from
+        // the writer's.
         let prefix = (readers.naming.prefix)(new_node_guid(&readers.client, write_node.session(), &readers.path));
         let reader_number = number.after_downgrade();
         let read_path = child(&readers.path, &format!("{prefix}{reader_number}"));

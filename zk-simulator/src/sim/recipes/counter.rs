@@ -1,8 +1,10 @@
 //! Names for coverage counters, which record that a simulated run has reached a case.
 //!
-//! Each constant names the case. Its value is the label that appears in reports and in
-//! [`Workload::counters`](crate::sim::Workload::counters). `UNKNOWN` means that a call could not
-//! tell whether it was applied.
+//! A workload's checks prove nothing about a case that never occurs. So each workload lists the
+//! cases that some seed must reach in [`Workload::counters`](crate::sim::Workload::counters).
+//!
+//! A constant's name describes the case, and its value is the label in that list and in reports.
+//! `UNKNOWN` means that a call could not tell whether its write was applied.
 
 // Attempts to acquire a lock or to take an item.
 pub(super) const TRY_SUCCEEDED: &str = "tried and taken";
@@ -15,8 +17,8 @@ pub(super) const ACQUIRE_ENDED_WITH_SESSION: &str = "stayed in its session";
 // Guards.
 /// A guard's status went from `InDoubt` back to `Held`.
 pub(super) const HELD_AGAIN_AFTER_DOUBT: &str = "held after all";
-/// A guard was presumed lost, and its node still existed after the holder had repeatedly called
-/// `try_acquire` on the same lock.
+/// After a long outage, a guard is presumed lost, but its holder may still be working. This counts
+/// that the guard's node still existed then, despite `try_acquire` calls on the same lock.
 pub(super) const NODE_SURVIVED_TRY_ACQUIRE: &str = "kept its node beside tries";
 
 // Downgrades of a write lock to a read lock.

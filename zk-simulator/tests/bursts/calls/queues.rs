@@ -117,13 +117,16 @@ fn takes(table: &mut Table) {
     let rows = table.recipe("Queue(exact)", async |target| Ok(queue_with_items(&target, target.calls).await?.exact()));
     rows.burst("take", &[Shared(Superlinear), Separate(Linear)], async |queue, _| queue.take().await);
 
-    // The exception: takes are `Linear` if they share a kept child list. See `BACKLOG`.
+    // These takes are `Linear`, because the queue is long enough for them to share a cached child
+    // list. Each take removes its chosen item from that list, so no two compete for one item.
     let rows = table.recipe("Queue(exact,kept)", async |target| {
         let queue = queue_with_items(&target, target.calls + BACKLOG).await?.exact();
-        // Create the receipts' parent as a persistent node. The server might delete a container
-        // node during only one of the two bursts, which would distort their comparison.
+        // An exact take would create the receipts' parent as a container, which the server deletes
+        // when it is empty. If that happened in only one of the two bursts, it would distort their
+        // comparison. So create the parent as a persistent node.
         target.unmetered_client.create(&format!("{}-receipts", target.path), b"").await?;
-        // Warm up: a consumer keeps the child list from its second take on.
+        // The first take finds that the queue is long, and the second caches the child list. Do
+        // both here, so that the burst starts with the cached list.
         _ = queue.take().await?;
         _ = queue.take().await?;
         Ok(queue)

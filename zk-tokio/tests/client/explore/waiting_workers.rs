@@ -8,8 +8,9 @@
 //! fires, it lists both again. If it then finds nothing to claim, or loses the claim, its back-off
 //! grows. Getting an item resets the back-off, so a winner starts its next wait without one.
 //!
-//! A worker that has lost a claim sleeps for its back-off after each watch event. Until then, it
-//! sleeps before it waits for the event.
+//! A worker that has lost a claim has competitors, so it sleeps for its back-off *after* each watch
+//! event, which spreads out their claims. A worker that has lost none may be alone. So it sleeps
+//! *before* it waits for the event, and can react at once to an item that arrives later.
 //!
 //! Time is virtual, and a round trip takes 10 ms.
 
@@ -185,7 +186,8 @@ async fn a_batch_of_items_sends_each_idle_worker_one_event() {
 }
 
 /// Each ack deletes an item, which wakes the waiting worker in vain and increases its back-off. But
-/// the worker has lost no claim, so it sleeps at once, and is awake when the next item arrives.
+/// the worker has lost no claim, so it backs off before it waits for the next event. The back-off
+/// is therefore over when the next item arrives.
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;

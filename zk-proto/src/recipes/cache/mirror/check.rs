@@ -49,11 +49,12 @@ impl Mirror {
         } else {
             !stored.matches_stat(stat)
         };
-        // A resync (the full reread after a reconnect) may have yet to list the children anyway.
+        // If a resync (the full reread after a reconnect) has yet to list these children, the
+        // stored list may well be outdated. Leave that listing to the resync.
         let awaits_resync = stored.list.listed_in_resync != self.pending_reads.resync_id();
 
         if !awaits_resync && !stored.list.is_current_for(stat) && self.scope.includes_children_of(path) {
-            // Expect the children that `stat` describes, and stop relying on the list's watch.
+            // The watch may have missed a change, so stop relying on it, and list again.
             stored.list.reset(stat);
             self.queue_read(path, ReadKind::Children);
         }

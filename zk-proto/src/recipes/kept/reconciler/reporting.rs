@@ -19,12 +19,12 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 /// What `logged_error` holds once a blocked path has been logged.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
-/// A *generation* numbers the caller's changes of the data. `status.publish` takes the one that
-/// the node has, and sets `Presence::is_current` if that is the latest.
+/// Each change of the desired data gets a number, its *generation*. If the node's generation is
+/// unknown, its data may be outdated, so `status.publish` clears `Presence::is_current`.
 const UNKNOWN_GENERATION: Option<u64> = None;
 
 impl Reconciler {
-    /// Publishes `state`. Wakes the handle's waiters if `status.publish` reports a change.
+    /// Publishes `state`, and wakes the handle's waiters if it has changed.
     pub(super) fn publish(&self, state: KeptState) {
         self.status.update(|status| status.publish(state, UNKNOWN_GENERATION));
     }
@@ -82,7 +82,7 @@ impl Reconciler {
             State::Connected { timeout, .. } => {
                 self.blocked_timer.get_or_insert_with(|| self.client.sleep(timeout * SESSION_TIMEOUTS_BEFORE_WARNING));
             }
-            // While disconnected, the other node might be gone without the client knowing.
+            // The other node may disappear unnoticed during an outage, so stop the timer.
             _ => self.blocked_timer = None,
         }
     }
@@ -90,7 +90,7 @@ impl Reconciler {
     pub(super) fn report_blocked(&mut self) {
         self.blocked_timer = None;
         if let KeptState::Blocked { owner } = self.status.get().state {
-            // Unlike `update`, `with` wakes no waiter. The state stays the same.
+            // The state is unchanged, so use `with`, which wakes no waiter.
             self.status.with(|status| status.logged_error = Some(BLOCKED));
             Report::KeptNodeBlocked(owner).emit(&self.client, &self.spec.path);
         }

@@ -96,7 +96,8 @@ where
 
         // No copy was applied so far. The rest decides whether the lost one still can be.
         if resend_effect == ResendEffect::Reversible && is_before_landing_deadline(client, tracker) {
-            // This holds even after a conflict: `/a` may be deleted before a late `create /a`.
+            // Even a conflict of the resend proves nothing yet: if `/a` exists now but is then
+            // deleted, a late `create /a` succeeds.
             return Ok(WriteAttempt::Unknown);
         }
         if undecided == Undecided::ResendConflicted {
@@ -104,7 +105,8 @@ where
             return Ok(WriteAttempt::NotApplied);
         }
         let has_resumed_session = session.is_some() && client.session() == session;
-        // `may_be_late` stays true after the deadline: the copy may have landed since the check.
+        // If neither case in the module docs applies, the check is final. A passed deadline is not
+        // enough for that, as the copy may have landed between the check and the deadline.
         if has_resumed_session && !tracker.may_be_late(client) {
             return Ok(WriteAttempt::NotApplied);
         }

@@ -61,7 +61,8 @@ async fn delete_orphans(client: &Client) -> Result<(), Error> {
 ///
 /// Avoids `get_ephemerals` if it can, because a server before 3.6 closes the connection on it.
 async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<String>, Error> {
-    // If all released nodes had a tag and share a few parents, list only those.
+    // If all released nodes had a tag and share a few parents, listing those parents is enough.
+    // That does not work for claims, because a child list shows no data.
     if let SearchScope::Below(parents) = client.with_ledger(|ledger| ledger.search_scope.clone()) {
         let are_tags_in_names = !parents.iter().any(|parent| has_claims(client, parent));
         if are_tags_in_names {
@@ -74,7 +75,7 @@ async fn list_candidates(client: &Client, session: SessionId) -> Result<Vec<Stri
     }
     let listed = client.get_ephemerals("/").in_session(session).retry_throttled().await;
     if listed == Err(Error::Server(ErrorCode::Unimplemented)) {
-        // The ledger then starts no further search in this session, as each would disconnect.
+        // Each further search would disconnect again, so disable them for this session.
         client.with_ledger(|ledger| ledger.lacks_get_ephemerals = true);
     }
     listed
@@ -129,7 +130,7 @@ async fn identify_orphan(client: &Client, session: SessionId, path: String) -> R
 /// Returns whether the node at `path` has this client's tag, but no guard owns it.
 fn is_tagged_and_unowned(client: &Client, path: &str, name_or_data: &str) -> bool {
     client.with_ledger(|ledger| {
-        // `owned_names` has `…<tag>` for the name `…<tag>-lock-0000000007`.
+        // The ledger stores names only up to the tag, so cut off a suffix like `-lock-0000000007`.
         up_to_valid_tag(ledger, path, name_or_data).is_some_and(|name| !ledger.owned_names.contains(name))
     })
 }

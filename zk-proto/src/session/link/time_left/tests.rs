@@ -61,7 +61,8 @@ fn the_next_round_starts_within_half_of_the_budget() {
     // With 5 s left, the budget is 4 s and the interval 2 s.
     assert_backoff(time_left(5_000), round_took(0), 1_000..=2_000);
     assert_backoff(time_left(5_000), round_took(1_500), 250..=500);
-    // Even after an overlong round, an eighth of the interval remains, to spread clients out.
+    // This round has used up the whole interval. Without any back-off, clients would dial in step,
+    // so the limit never falls below an eighth of the interval: 250 ms.
     assert_backoff(time_left(5_000), round_took(9_000), 125..=250);
     // The interval is never less than 800 ms (`MIN_ROUND_INTERVAL`).
     assert_backoff(time_left(0), round_took(0), 400..=800);
@@ -107,7 +108,8 @@ fn silent_servers_together_use_up_no_more_than_one_part() {
     let one_of_two_silent = Candidate { is_silent: true, silent_servers: 2, servers: 3 };
     assert_eq!(attempt(13_000, one_of_two_silent), 2_000, "the two silent servers split their part");
 
-    // With no time left, the session may still be alive. So the client plans with 1,600 ms
+    // The time left counts down to the earliest possible expiry, so at zero the session may still
+    // be alive. The client therefore keeps trying, with a budget of 1,600 ms
     // (`MIN_ATTEMPT_BUDGET`).
     assert_eq!(attempt(0, one_of_two_silent), 1_600 / 3 / 2, "the two silent servers split one of 3 parts");
     let one_of_many_silent = Candidate { is_silent: true, silent_servers: 100, servers: 101 };
@@ -121,7 +123,7 @@ fn an_attempt_at_the_only_server_leaves_time_for_three_retries() {
     for is_silent in [false, true] {
         let only = Candidate { is_silent, silent_servers: usize::from(is_silent), servers: 1 };
         let attempt = |left| time_left(left).attempt_timeout(only, FAST_CONNECT).as_millis();
-        // `MIN_ATTEMPT`, which applies even if the server is silent.
+        // Each retry needs `MIN_ATTEMPT`. No attempt is shorter, even if the server is silent.
         let min_attempt = 800;
         // The attempt gets all time that the retries do not need, without a reserve.
         assert_eq!(attempt(12_000), 12_000 - 3 * min_attempt);

@@ -112,7 +112,7 @@ impl<T> SendQueue<T> {
         let first = self.entries.front_mut()?;
         let frame = match plan.multi_read {
             Some(frame) => {
-                // The first entry stands for the whole bundle.
+                // The bundle uses the first read's xid, so that entry describes the whole request.
                 first.requests_in_frame = u16::try_from(reads).unwrap_or(u16::MAX);
                 first.required_op = OpSet::of(OpCode::MultiRead);
                 frame

@@ -3,8 +3,8 @@
 //! The queue's order is:
 //!
 //! 1. Urgent requests. For example, a lock holder must be able to check its node despite a backlog.
-//! 2. *Measurements*: `exists` requests for the sizes of the nodes in a `multiRead` that a
-//!    disconnect interrupted. They precede its resend, because a huge reply can crash a server.
+//! 2. *Measurements*. A huge reply can crash a server. So before the client resends a `multiRead`
+//!    that a disconnect interrupted, it measures the nodes' sizes with `exists`.
 //! 3. All other requests.
 
 use super::SendQueue;
@@ -24,10 +24,10 @@ impl<T> SendQueue<T> {
         // The buffer holds frames in queue order, so store this frame in its entry instead.
         entry.frame = Frame::Kept(bytes::Bytes::copy_from_slice(&self.buffer[start..]));
         self.buffer.truncate(start);
-        // The queue must stay sorted by id.
+        // The queue must stay sorted by id, so a request that overtakes gets the lowest id.
         entry.id = RequestId::BEFORE_ALL;
         entry.is_prioritized = true;
-        // Prevent batching with the backlog: only reads with a promised reply size are batched.
+        // A read with a promised reply size could be batched with the backlog, so clear the size.
         entry.promised_size = None;
         self.entries.insert(self.priority_position(&entry), entry);
     }
@@ -36,7 +36,7 @@ impl<T> SendQueue<T> {
     fn offset_of_last_if_movable(&self) -> Option<usize> {
         let last = self.entries.back()?;
         let is_already_first = self.len() <= 1;
-        // A timeout refers to the request's id, which a move replaces.
+        // A move replaces the request's id, so its timeout would no longer find it.
         if is_already_first || last.has_timeout {
             return None;
         }

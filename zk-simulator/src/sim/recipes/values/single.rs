@@ -67,7 +67,8 @@ impl Worker<Values> {
         while self.may_start_work() {
             // `Decimal` is the codec, which stores a number as text.
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
-            // The scope lists the paths on which an injected quota or ACL may justify an error.
+            // The simulator injects quotas and ACLs, so some errors are expected. The scope limits
+            // those to errors that a server has returned for this path's subtree.
             let scope = self.call_scope(&[path]);
             let subscriber = Subscriber {
                 current: || value.current(),
@@ -77,7 +78,8 @@ impl Worker<Values> {
             };
             self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
-        // Keeps the client open until the run ends.
+        // Closing the client would delete any leaked ephemeral nodes before the final check could
+        // find them. So keep the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 
@@ -100,8 +102,8 @@ impl Worker<Values> {
             let view = value.current();
             // Values may repeat: the checks identify a write by its zxid.
             let new = self.below(5) as u64;
-            // If this guard still exists at the final check, the run reports a hang with this
-            // label.
+            // A write that hangs never drops this guard. The final check then finds the guard, and
+            // fails the run with this label.
             let _hang_guard = self.detect_hang(format!("to write {path}"));
             let scope = self.call_scope(&[path]);
             match self.below(10) {
@@ -127,8 +129,9 @@ impl Worker<Values> {
                 }
                 _ => {
                     let outcome = value.compare_and_set(&view, &new).await;
-                    // `None` means that the write is not known to be applied, or its zxid is
-                    // unknown.
+                    // The check below finds the write in the history by its zxid. So skip the check
+                    // if the write is not known to be applied, or if its zxid was lost with the
+                    // reply.
                     let Some(zxid) = self.count_compare_and_set(&scope, outcome) else { return };
                     // The write succeeded, so it must have replaced the state in `view`.
                     let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, path, zxid, view.set_by()));
