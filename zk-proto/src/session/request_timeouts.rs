@@ -20,7 +20,7 @@ impl<T, W: Clone> Session<T, W> {
     /// reply may still come and set the watch.
     fn time_out_in_flight(&mut self, request: RequestId) {
         let Some(entry) = self.phase.in_flight_mut(request) else { return };
-        // The deadline has fired, so a late reply has none to release.
+        // The deadline has left the heap, so a late reply must not count it as stale.
         entry.has_timeout = false;
         let op = entry.op;
         let watch = entry.watch();
@@ -40,7 +40,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Notes that a request has finished. If it `has_timeout`, its deadline is now stale.
+    /// Notes that a request has finished. If it `has_timeout`, it leaves a stale deadline behind.
     ///
     /// This needs no request id, because the deadline heap cannot remove a given entry. It lazily
     /// prunes the deadlines of all requests that are neither queued nor in flight.

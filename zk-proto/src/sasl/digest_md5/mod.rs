@@ -74,8 +74,7 @@ impl DigestMd5 {
         self
     }
 
-    /// Sets the name of the host. Default `zk-sasl-md5`, which ZooKeeper requires instead of its
-    /// real name.
+    /// Sets the name of the host. Default `zk-sasl-md5`, which ZooKeeper requires.
     pub fn host(mut self, host: &str) -> Self {
         self.host = host.into();
         self
@@ -170,6 +169,7 @@ enum State {
 impl Mechanism for Exchange {
     fn step(&mut self, token: Option<Bytes>) -> Step {
         let outcome = match (core::mem::replace(&mut self.state, State::Finished), token) {
+            // The server only answers requests, so an empty token asks for its challenge.
             (State::Initial, None) => Ok((Step::Send(Bytes::new()), State::AwaitingChallenge)),
             (State::AwaitingChallenge, Some(challenge)) => self.respond(&challenge),
             (State::AwaitingProof(expected), Some(proof)) => {

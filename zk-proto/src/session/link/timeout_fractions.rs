@@ -44,12 +44,12 @@ pub(super) const SAFETY_RESERVE: Fraction = Fraction::one_over(16);
 
 /// The minimum budget, before it is divided into parts (1 s).
 ///
-/// The session may outlive the budget until the end of a tick, so attempts still need enough time
-/// to succeed.
+/// The budget shrinks to zero, but the session may live until the end of a tick. So attempts still
+/// need enough time to succeed.
 pub(super) const MIN_ATTEMPT_BUDGET: Fraction = Fraction::one_over(10);
 
 /// The minimum time limit for an attempt, even if its part of the budget is smaller (500 ms).
-/// It does not apply to a silent server among several.
+/// Silent servers among several get no such minimum, or they could exceed their shared part.
 pub(super) const MIN_ATTEMPT: Fraction = Fraction::one_over(20);
 
 /// The maximum to which a slow network raises an attempt's time limit (1 s).

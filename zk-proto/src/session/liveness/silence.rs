@@ -42,6 +42,7 @@ impl Liveness {
         if !self.has_guards || !contact.has_other_address {
             return None;
         }
+        // Allow for two connects and some slack. In the table, that is 9 s - 1 s - 2 s = 6 s.
         let slack = Duration::from_nanos(self.timeout_nanos / 6);
         let time_to_move = slack + self.connect_time() * 2;
         // Give the server time to answer the heartbeat, which is sent at a quarter of the timeout.
@@ -49,9 +50,8 @@ impl Liveness {
         Some((self.connected_lapse_deadline()? - time_to_move).max(not_before))
     }
 
-    /// Postpones `leave_at` if the driver is late with a heartbeat, because the server's answer
-    /// will be equally late. Uses at most half of the time that the session has left. The other
-    /// half is for reaching another server.
+    /// If the driver (the I/O loop) sends a heartbeat late, the answer is equally late, so this
+    /// postpones `leave_at`. It keeps half of the session's remaining time to reach another server.
     #[cold]
     pub(crate) fn handle_late_driver(&mut self, now: Instant) {
         let (Some(ping_at), Some(leave_at), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry())

@@ -124,6 +124,8 @@ impl Server {
                 Some(_) => self.watches.add(WatchList::Data, &path, slot, WatchMode::OneShot),
             }
         }
+        // An exist watch was set on a missing node. So if the node exists now, the client has
+        // missed its creation.
         for path in non_null(&request.exist_watches)? {
             let path = java::decode_string(non_null(path)?);
             match self.tree.get(&path) {
@@ -144,7 +146,8 @@ impl Server {
 
     fn restore_persistent_watches(&mut self, slot: ConnectionSlot, request: &SetWatches2) -> Result<(), ErrorCode> {
         if self.options.optimized_watches {
-            // ZooKeeper's `WatchManagerOptimized` does not support persistent watches.
+            // The option imitates ZooKeeper's `WatchManagerOptimized`, which does not support
+            // persistent watches. So the request fails if it has any, as `add_watch` does.
             for list in [&request.persistent_watches, &request.persistent_recursive_watches] {
                 if !non_null(list)?.is_empty() {
                     return Err(ErrorCode::MarshallingError);
@@ -162,6 +165,8 @@ impl Server {
     }
 
     fn send_missed_event(&mut self, slot: ConnectionSlot, path: &str, event: EventType) {
+        // The option imitates ZooKeeper 3.9.6, which checks the ACL for replayed events too. A
+        // deleted node has no ACL left to check, so its event is always sent.
         if self.options.withhold_replayed_events
             && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl))
         {

@@ -31,8 +31,8 @@ pub(super) struct StoredNode {
     /// the cache can show both changes at once.
     pub(super) is_visible: bool,
     pub(super) list: ChildListState,
-    /// The node's `aversion` at the last read that proved the client's read permission. An `exists`
-    /// does not prove it, because servers before 3.8.4 and 3.9.2 check no ACL for that request.
+    /// The `aversion` of the last ACL known to allow reading. An `exists` must not update this,
+    /// because servers before 3.8.4 and 3.9.2 check no ACL for that request.
     pub(super) acl_version: i32,
 }
 
@@ -98,7 +98,8 @@ impl ChildListState {
         self.counters.num_children
     }
 
-    /// Marks the list as outdated. Keeps `stat`'s counters, as the new list may come without any.
+    /// Marks the list as outdated. The new list may come without a `Stat`, so this saves the
+    /// counters for `is_current_for` now.
     pub(super) fn mark_needs_listing(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
         self.is_listed = false;

@@ -63,8 +63,8 @@ impl StepContext {
 
     /// Deletes the node if it has the expected owner. Does not retry after a connection error.
     ///
-    /// If the node exists, it first waits for any late writes, so that a late delete hits this node
-    /// and not the next. If the node is replaced during that wait, it deletes nothing.
+    /// An earlier, lost delete could hit the next node at the path. So this waits for late writes
+    /// before it frees the path. If the node is replaced during that wait, it deletes nothing.
     async fn delete_if_owned(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         // The `sync` makes this read show all earlier writes, except late ones.
@@ -99,6 +99,7 @@ impl StepContext {
     async fn undo_late_create(&self, tracker: LateWriteTracker) -> Result<(), Error> {
         let client = &self.client;
         let was_stall_ongoing = tracker.wait_out_stall(client).await;
+        // After a typical stall, a lost create is no longer expected to land.
         if !was_stall_ongoing {
             return Ok(());
         }

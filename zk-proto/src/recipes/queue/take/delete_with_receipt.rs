@@ -55,7 +55,7 @@ impl Store {
             return Ok(self.acl.clone());
         }
         let path = self.child_path(name);
-        // An entry is put back at the same path, if that is still free.
+        // An entry is normally put back in place, so `path` is both source and target.
         acl_to_copy(&self.client, session, &path, &path).await
     }
 
@@ -108,8 +108,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // The guard's delete waits behind queued requests. If ephemeral nodes pile up, this
-                // sends an extra one ahead of them.
+                // The guard's delete waits behind queued requests, so receipts can pile up. If the
+                // session has many ephemeral nodes, this sends an extra delete ahead of the queue.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -151,7 +151,8 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
         let prepare_resend = |error| self.prepare_resend(error, receipts_path);
-        // The guard has its own tracker. If a late copy may come, it resends to make that fail.
+        // If the receipt is missing but a late copy may come, this resends the transaction: only
+        // one copy can create the receipt. The guard has its own tracker for that.
         let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
             // An ACL, a quota or a missing quorum prevents the check. `on_drop` stays `PutBack`: a
@@ -176,6 +177,7 @@ impl Store {
     /// Decides whether to resend again after a resend has failed with `error`.
     async fn prepare_resend(&self, error: Error, receipts_path: &str) -> Result<AfterFailure, Error> {
         match failed_operation(&error) {
+            // A late copy would fail in the same way, so the missing receipt is final.
             Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(AfterFailure::Stop),
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure_path(receipts_path).await?,
             // Accepts a lost connection, backs off after throttling, and returns other errors.

@@ -11,8 +11,8 @@
 //! * [`AclSource`]: which nodes the caller's ACL covers. That is `OneNode`, `AllNodes`, or for a
 //!   `Recipe`, the node and its ancestors below the chroot.
 //! * A list of create modes: first the node's, then its parent's. `&[]` makes all nodes persistent.
-//! * [`Role`]: a `Target` gets that ACL unchanged. For an `Ancestor`, the ACL is that of its future
-//!   child, and may need more permissions so that this client can create the child.
+//! * [`Role`]: a `Target` gets the caller's ACL unchanged. An `Ancestor` borrows the ACL meant for
+//!   its child. That ACL may forbid creating the child, so permissions may have to be added.
 
 mod call;
 mod missing;

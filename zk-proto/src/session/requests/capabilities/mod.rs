@@ -80,7 +80,6 @@ impl OpSet {
     }
 
     pub(in crate::session) fn contains(self, op: OpCode) -> bool {
-        // Skip the search in `bit` if the set is empty.
         self.0 != 0 && self.0 & bit(op) != 0
     }
 
@@ -130,10 +129,11 @@ fn bit(op: OpCode) -> u16 {
 pub(super) fn guess_unsupported(suspect: OpSet) -> OpSet {
     match suspect.single_op() {
         None => OpSet::EMPTY,
-        // A guess must not disable every optional operation, as "3.5.0 or later" would.
+        // `create2` is from 3.5.0, so `same_release_or_later` would disable every optional
+        // operation on a mere guess.
         Some(OpCode::Create2) => OpSet::CREATE2,
-        // A `create2` in the same multi may be the real cause, and falling back to `create` is
-        // harmless.
+        // A `create2` in the same multi may be the real cause. Disable it too, since falling back
+        // to `create` is harmless.
         Some(op) => OpSet::same_release_or_later(op).union(OpSet::CREATE2),
     }
 }

@@ -82,11 +82,12 @@ fn a_second_persistent_watch_keeps_the_recursive_mode() {
     let sent = pair.take_requests();
     let [first, second, once] = [&sent[0], &sent[1], &sent[2]];
     // The session derives the events of "first" from those of the recursive mode. A plain
-    // persistent request for "second" would switch the path to the other mode.
+    // persistent request would end that mode, so "second" must be requested as recursive too.
     let modes = [first, second].map(|request| request.record::<AddWatchRequest>().mode);
     assert_eq!(modes, [AddWatchMode::PersistentRecursive; 2], "the second must not replace the first");
-    // Beside a plain persistent watch, the session would omit the watch flag of "once", and fire it
-    // from that watch's events. But in recursive mode, the server sends no `NodeChildrenChanged`.
+    // A plain persistent watch gets `NodeChildrenChanged` from the server, so the session could
+    // fire "once" from that event and omit the watch flag. But the path is in recursive mode, which
+    // has no such event. So "once" needs its own watch on the server.
     assert!(once.record::<GetChildrenRequest>().watch, "the child watch must be set on the server");
 }
 
@@ -119,8 +120,8 @@ fn a_persistent_watch_that_is_set_as_recursive_reports_a_child_once_since_3_9() 
     set_watch(&mut pair, &persistent("/a"), "node");
 
     // The session derives a `NodeChildrenChanged` from the first event. The server sends the second
-    // event if `/a` also has a one-shot child watch. It reports the same change, so "node" must not
-    // get it.
+    // event if `/a` also has a one-shot child watch. Both events report the same change, so "node"
+    // must be notified only once.
     pair.deliver(&event_frame(EventType::NodeCreated, "/a/b", EVENT_ZXID));
     pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", EVENT_ZXID));
 

@@ -15,8 +15,9 @@ use zk_proto::{
 use super::{Harness, MAX_SERVER_LATENCY};
 use crate::server::testing::{NO_BODY, connect_request, create};
 
-/// A follower asks the leader whether a session is alive. The answer must not overtake the
-/// transaction that creates the session.
+/// To resume a session, a follower asks the leader whether the session is alive. If the answer
+/// overtook the transaction that creates the session, the follower would not know the session yet.
+/// So the two must arrive in order.
 #[test]
 fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     let mut harness = Harness::new();
@@ -25,8 +26,8 @@ fn a_session_can_be_resumed_at_a_server_that_has_not_applied_its_creation() {
     // The leader grants the session while the transaction is still in transit to the follower.
     let (old, session) = harness.connect_with(leader, &connect_request());
     harness.ensemble.handle_disconnected(old);
-    // Give the answer a chance to overtake: new messages get no latency, but the transaction keeps
-    // its own.
+    // A change of lag affects only new messages. So the transaction stays delayed, and the leader's
+    // answer would overtake it unless the ensemble keeps them in order.
     harness.ensemble.set_lag(follower, Duration::ZERO);
 
     let (new, answer) = harness.resume_session(follower, session.as_ref().unwrap());
@@ -133,8 +134,9 @@ fn a_crashing_follower_loses_the_heartbeats_that_it_has_not_reported() {
     let mut harness = Harness::new();
     let follower = harness.followers()[0];
     let (client, session) = harness.connect_with(follower, &connect_request());
-    // Long enough that a reported ping would move the expiry. Followers report at multiples of half
-    // a tick (250 ms), so the ping is meant to fall between two reports.
+    // Wait long enough that the ping would move the expiry if the leader heard of it. Followers
+    // report pings at multiples of half a tick (250 ms). The extra 10 ms are meant to put the ping
+    // between two reports, so that it is still unreported at the crash.
     harness.advance(Duration::from_millis(5010));
     let before = harness.ensemble.expiry(session.clone().unwrap().session_id);
     harness.call(client, OpCode::Ping, &NO_BODY);

@@ -5,8 +5,9 @@
 //! sequential instance must not get two nodes. At the end, each node must contain its instance as
 //! it was last set, and each directory must match the committed nodes.
 //!
-//! A run first injects faults, and tasks start work only then, while their client lives. Next it
-//! comes to *rest* for the final checks, and then it shuts down.
+//! A run has three phases. In the first, it injects faults, and tasks start new work as long as
+//! their client lives. Next it becomes idle (comes to *rest*) for the final checks. Then it shuts
+//! down.
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history, and `count` only records coverage.
@@ -208,7 +209,8 @@ impl Worker<Registrations> {
                 }
                 None => {
                     self.count("nothing picked");
-                    // `note_error` cannot cause this: if all instances are down, any is picked.
+                    // Even if `note_error` has marked all instances as down, the provider picks
+                    // one. So `None` is correct only if no instance is enabled.
                     self.require(usable == 0, || {
                         format!("the provider picked none of {usable} enabled instances: {view:?}")
                     });
@@ -269,7 +271,8 @@ impl Worker<Registrations> {
         self.count(counter);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            // The id is the node's *tag*: at most one node at a time may have it in its name.
+            // The server chooses a sequential node's path, so the ledger recognizes the node by a
+            // *tag* in its name: the id. Two nodes with one tag at the same time are a violation.
             ledger.sequential_tags.insert(id.clone());
         }
         // The port doubles as the weight for `Strategy::Weighted`.
@@ -335,8 +338,9 @@ impl Worker<Registrations> {
         // registration or cancel the call, but wait until it is unregistered.
         let mode =
             self.choose(if service_type == ServiceType::Permanent { &[ReleaseMode::Await] } else { &RELEASE_MODES });
-        // The call may fail with a quota or ACL error that was injected in this subtree. A
-        // sequential node has a longer name than `path`, so use the parent for it.
+        // The simulator injects quota and ACL errors, and `release` accepts those within
+        // `affected_tree`. A sequential node has a longer name than `path`, and so lies outside
+        // that subtree. Use the parent for such a node.
         let affected_tree = match service_type {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,

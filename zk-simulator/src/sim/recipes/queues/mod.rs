@@ -206,7 +206,8 @@ impl Task {
         call: impl Future<Output = Result<Put, Error>>,
         max_polls: usize,
     ) -> Option<Result<Put, Error>> {
-        // Lets `check_error` tell whether an injected refusal has hit one of this call's requests.
+        // An error is acceptable if such a quota or ACL has caused it. `scope` lets `check_error`
+        // tell whether one of this call's requests was refused for that reason.
         let scope = self.call_scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(call, max_polls)).await.flatten();
         match &outcome {
@@ -241,8 +242,8 @@ impl Task {
                 break;
             }
         }
-        // Keep the client open, because closing it would hide any ephemeral nodes that it has
-        // leaked.
+        // Closing the client would delete any ephemeral nodes that it has leaked, and the final
+        // checks would miss them. So keep the client open until the run ends.
         self.wait_for_shutdown().await;
     }
 }

@@ -216,11 +216,13 @@ impl Ledger {
     /// Returns whether a kill or a cancelled take excuses the loss of an item in `session`.
     fn may_lose_items(&self, processes: &Processes, session: SessionId, oracle: &Oracle) -> bool {
         let sessions_by_process = processes.sessions.borrow();
-        // `owner` is the session's process, or `None` if no process has seen the session connect.
+        // A killed process may have deleted an entry without living to report the take. If no
+        // process has seen the session connect, `owner` is `None`, and a kill cannot be ruled out.
         let owner = sessions_by_process.iter().find(|(_, sessions)| sessions.contains(&session));
         let is_owner_killed_or_unknown = owner.is_none_or(|(process, _)| self.killed.contains(process));
         let has_cancelled = |take: CancelledTake| self.cancelled_takes.contains(&(session, take));
-        // Putting an item back needs the receipt, which does not outlive its session.
+        // Putting an item back needs the receipt, which does not outlive its session. So even an
+        // `exact` take may lose its item if it is cancelled and the session ends.
         let could_not_put_back = has_cancelled(CancelledTake::PutsItemBack) && !oracle.is_alive(session);
         is_owner_killed_or_unknown || has_cancelled(CancelledTake::MayLoseItem) || could_not_put_back
     }
@@ -294,7 +296,8 @@ impl Worker<PlainScript> {
     /// same client put it, and it existed throughout the take.
     pub(super) fn check_priority_order(&self, item: &Item, start: TakeStart) {
         let Some(priority) = item.priority() else { return };
-        // A client is certain to see its own writes only within one session.
+        // A client is certain to see its own writes only within one session. If the session has
+        // changed during the take, the take may rightly have missed an item, so skip the check.
         if self.session_count() != start.session_count {
             return;
         }
@@ -307,7 +310,7 @@ impl Worker<PlainScript> {
                 && matches!(record.outcome, Some(Ok(Put::Done)))
                 && record.session_count == start.session_count
                 && !record.may_duplicate;
-            // Kazoo's layout has no priorities below zero.
+            // Kazoo's layout has no priorities below zero, so a negative rank counts as 0.
             let stored_priority = if is_kazoo { record.rank.max(0) } else { record.rank };
             let is_more_urgent = stored_priority < i64::from(priority);
             if !is_own_certain_put || !is_more_urgent {
