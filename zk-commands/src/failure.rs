@@ -139,9 +139,10 @@ impl Failure {
             Loss::Unexplained => true,
             Loss::Explained => false,
             // Some commands use two clients. A failure that already names a server may belong to
-            // the other client.
+            // the other client, so this client's loss could be the wrong explanation.
             Loss::NoneKnown if details.server.is_some() => false,
-            // For example, a request has timed out while the client was trying to reconnect.
+            // The error itself reports no loss, as with a timeout. But if the client is
+            // disconnected now, that is the likely cause of a connection failure.
             Loss::NoneKnown => is_disconnected && details.exit == Exit::Connection,
         };
         if !needs_cause {
@@ -249,11 +250,12 @@ impl From<SettingsError> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match &error {
-            // The error's own message names the auth scheme, where the user may have put a secret.
+            // The error's own message names the auth scheme. The user may have put a secret there
+            // by mistake, so print a fixed message instead.
             Error::AuthFailed(failure) if matches!(**failure, AuthFailure::Credentials { .. }) => {
                 Self::new(Exit::NoAuth, "authentication failed: the credentials were refused")
             }
-            // `explain_loss` adds the cause.
+            // These errors result from a loss, so mark them for `explain_loss` to add its cause.
             Error::Ended { end: end @ (End::Expired | End::Rejected), sent } => {
                 Self::new(exit_for_error(&error), format_args!("session {end}; {sent}")).caused_by_loss()
             }

@@ -283,8 +283,8 @@ async fn call_bulk_writes(client: &Client) -> CallResult {
 /// Selects a variant of a recipe, such as a node layout, by the byte that has selected the recipe.
 fn variant<T: Copy, const N: usize>(choice: u8, variants: [T; N]) -> T {
     let index = match N {
-        // These divide `RECIPE_COUNT`, so `choice % N` would always give a recipe the same variant.
-        // Use the high bits instead.
+        // `choice % RECIPE_COUNT` has selected the recipe. 2 and 4 divide `RECIPE_COUNT`, so
+        // `choice % N` would always give that recipe the same variant. Use the high bits instead.
         2 => usize::from(choice >> 7),
         4 => usize::from(choice >> 6),
         _ => usize::from(choice) % N,

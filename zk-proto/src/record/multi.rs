@@ -9,7 +9,8 @@
 //! | any operation of a failed multi | −1 (error) | the error code |
 //! | a failed read on ClickHouse Keeper | the read's own | none: a *bare error* |
 //!
-//! A bare error is decoded as [`MultiResult::Error`], and encoded again as it was.
+//! A bare error has its code only in the header. It is decoded as [`MultiResult::Error`], and
+//! encoded again without a record.
 //!
 //! Requests and replies share their code through two macros: `bodies!` defines the entries, and
 //! `multi!` their sequence. Both also convert to [`Value`], the untyped form for tools.

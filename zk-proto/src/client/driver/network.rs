@@ -112,8 +112,8 @@ impl Clock {
         self.times().next_address_at
     }
 
-    /// Returns a timeout that outlasts the machine's deadline. Only if the machine gives up first
-    /// is the unresponsive address recorded, so that later dials try it last.
+    /// Later dials should try an unresponsive address last, but it is recorded only if the machine
+    /// gives up before the connect does. So this timeout outlasts the machine's deadline.
     fn connect_timeout(&self) -> Duration {
         const MARGIN: Duration = Duration::from_secs(1);
         let times = self.times();

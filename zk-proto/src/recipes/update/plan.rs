@@ -84,7 +84,8 @@ impl Commit {
         for (path, node) in &self.nodes {
             match (&node.read, &node.intent) {
                 (Some(State::Absent), Intent::Write(_)) => {
-                    // A create changes the parent's child list. A missing parent offers no proof.
+                    // A create changes the parent's child list, so an unchanged list proves that it
+                    // was not applied. A missing parent has no list to record.
                     let parent = path::parent(path).unwrap_or("/");
                     if let Some(stat) = self.client.exists(parent).resend().retry_throttled().await? {
                         prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));

@@ -55,8 +55,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// If a node has changed since the zxid in a `setWatches`, the server sends a *catch-up* event
-    /// instead of setting the watch. It has no zxid, and precedes the reply. Unlike other events,
-    /// it does not use up the server's existing one-shot watches.
+    /// instead of setting the watch. That event has no zxid, and precedes the reply. It leaves the
+    /// server's existing one-shot watches in place, so the registry must not count them as used up.
     fn may_be_catch_up(&self, event_zxid: Option<Zxid>) -> bool {
         event_zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply())
     }

@@ -37,6 +37,7 @@ const LARGE: usize = 1_000_000;
 const OTHER_SIZES: [usize; 8] = [0, 0, 1, 20, 100, 100, 5_000, 70_000];
 
 /// The maximum node size that clients pass to `with_small_nodes`, which enables batched reads.
+/// `LARGE` nodes exceed it, so the workload also tests a declaration that turns out to be wrong.
 const DECLARED_NODE_SIZE: usize = 70_000;
 
 /// More large nodes than fit the budget of one reply, which is 17 MiB.
@@ -362,8 +363,8 @@ impl Worker<Nodes> {
         let read = |node| self.client.get_data(&path(node)).send();
         let read_once_or_twice = |node| {
             if self.once_in(10) {
-                // Identical reads in a batch share a result. Cancelling one must not harm the
-                // other.
+                // Identical reads in a batch share a result. Send a duplicate and cancel it, to
+                // test that the remaining read still gets that result.
                 drop(read(node));
             }
             read(node)

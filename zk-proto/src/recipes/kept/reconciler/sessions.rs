@@ -37,7 +37,6 @@ impl Reconciler {
         self.finalize_name(session);
         self.switch_session(session);
         self.forget_node_state();
-        // Forget the back-off, including a delay that has just ended.
         self.backoff.reset();
         self.may_repair_without_delay = false;
         self.publish(KeptState::Pending);
@@ -74,7 +73,7 @@ impl Reconciler {
             known.mzxid = IMPOSSIBLE_MZXID;
         }
         // `InDoubt` means that an unanswered create may have made an ephemeral sequential node. Any
-        // such node ends with the old session.
+        // such node ends with the old session, so the task need not search for it.
         if self.location == Location::InDoubt {
             self.location = Location::NotCreated;
         }

@@ -59,12 +59,12 @@ pub(super) fn create_missing<'a>(
         let client = client.for_recipe().without_chroot();
         // A stack: `NoNode` pushes the node's parent, and a successful create pops the node.
         let mut missing = vec![&*path];
-        // A new parent can be deleted again before its child exists, so `NoNode` can recur.
+        // A new parent can be deleted before its child exists, so `NoNode` could recur forever.
         let mut retries_left = MAX_ATTEMPTS * path::ancestors(&path).count();
         while let Some(next) = missing.last().copied() {
             let is_chroot_or_above = next.len() <= root.len();
             let levels_above_path = missing.len() - 1;
-            // Other clients rely on the chroot, so it must not be a container.
+            // Servers delete emptied containers. Other clients rely on the chroot, so it must stay.
             let mode =
                 if is_chroot_or_above { CreateMode::Persistent } else { mode_at(&client, modes, levels_above_path) };
             let role = if path_role == Role::Target && levels_above_path == 0 {
@@ -159,7 +159,7 @@ impl<'a> AclSource<'a> {
         if uses_default {
             return Ok(None);
         }
-        // Use `acl`, with more permissions if this client needs them to create the child.
+        // No default applies, so use `acl`, plus any permissions needed to create the child.
         parent_acl::derive_from_child(client, path, acl).await.map(Some)
     }
 }

@@ -108,7 +108,8 @@ impl<T, W: Clone> Session<T, W> {
         let servers = self.rotation.len();
         // No dial is in progress, so all of `dials_since_stable` have finished.
         let next_round = self.dials_since_stable as usize / servers;
-        // The first server's turn comes again when each server has had one cycle.
+        // The next round starts with the first server, so that server must be the favoured one. Its
+        // turn comes again when each server has had one cycle.
         let turn_start = next_round.next_multiple_of(ROUNDS_PER_CYCLE * servers);
         // The longest limit would hold up the other servers, if there are any.
         let round = turn_start + if servers == 1 { LONGEST_ROUND } else { DOUBLE_ROUND };

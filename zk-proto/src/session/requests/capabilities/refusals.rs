@@ -140,7 +140,6 @@ fn restores_watches<T>(entry: &Entry<T>) -> bool {
     )
 }
 
-/// Ends the trial in `ready.gate`, and extends `ready.unsupported`.
 fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refusal) {
     match refusal {
         Refusal::UnknownOp => ready.note_unsupported(entry.op),
@@ -150,9 +149,9 @@ fn update_capabilities<T>(ready: &mut Ready<T>, entry: &Entry<T>, refusal: Refus
             ready.gate.mark_unsupported(ready.unsupported);
         }
         Refusal::PersistentWatch => {
-            // The gate tracks only the server's version, which is new enough.
+            // The server knows the operation, so its version is new enough and the trial is over.
             ready.gate.mark_supported(entry.required_op, &ready.in_flight);
-            // It is the server's watch manager that rejects these operations.
+            // Its watch manager still rejects persistent watches, so stop sending them.
             ready.unsupported = ready.unsupported.union(OpSet::PERSISTENT_WATCHES);
         }
     }

@@ -22,7 +22,8 @@ const LOCKS: [&str; 4] = ["/locks/a", "/locks/b", "/locks/c", "/locks/d"];
 const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-c", "/guarded-d"];
 
 const MAX_TASKS_PER_PROCESS: usize = 3;
-/// The odds of an acquire without a time limit. A try, a timeout and a cancel each have weight 1.
+/// Each acquire is drawn at random. A try, a timeout and a cancel each have weight 1. These are the
+/// weights of a wait without a time limit: undisturbed, or while another task deletes a lock node.
 const WAIT_WEIGHTS: WaitWeights = WaitWeights { undisturbed: 3, with_deletion: 2 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -98,6 +99,7 @@ impl Worker<MultiLocks> {
             match attempt {
                 Attempt::Try => locks.try_acquire().await,
                 Attempt::Timeout(limit) => locks.acquire_timeout(limit).await,
+                // `await_attempt` does the cancelling, so `Cancel` starts as an ordinary wait.
                 Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };

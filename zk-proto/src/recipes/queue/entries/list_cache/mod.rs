@@ -54,7 +54,6 @@ impl ListCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records whether a listing has found the queue long enough to cache.
     pub(crate) fn set_listed_length(&self, entries: usize, cache_list_above: usize) {
         self.lock().was_long = entries > cache_list_above;
     }
@@ -97,7 +96,8 @@ impl ListCache {
         self.discard(list);
     }
 
-    /// Removes an entry that a request has found missing. The server may withhold its event.
+    /// Removes an entry that a request has found missing. Servers withhold the events of entries
+    /// that the client may not read, so no event may ever report this deletion.
     pub(crate) fn remove_entry(&self, name: &str) {
         self.with_updated_list(|list| {
             if let Some(key) = list.name_format.parse(name).map(|entry| list.key_of(&entry)) {
@@ -125,12 +125,12 @@ impl ListCache {
         .await;
     }
 
-    /// Drops the cached list if the current `Stat` of the queue's node shows changes that no event
-    /// has reported. Servers withhold the events of entries that the client may not read.
+    /// Drops the cached list if the queue's `Stat` shows changes that no event has reported.
     fn drop_list_if_outdated(&self, stat: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_outdated = self.with_updated_list(|list| {
-            // This check alone must not keep the list alive: see `keep_only_if_used`.
+            // `with_updated_list` has marked the list as used. Undo that, or this periodic check
+            // would keep an idle list alive.
             list.is_used = was_used;
             stat.is_none_or(|stat| list.has_missed_events(stat.cversion))
         });
