@@ -22,7 +22,8 @@ use crate::{
     stores::FILES,
 };
 
-/// The folder `fuzz`. The path goes through `..`, because the tests of `zk-proto` compile this too.
+/// The folder `fuzz`. The tests of `zk-proto` also compile this file, and the manifest folder is
+/// then `zk-proto`. Going through `..` finds `fuzz` from either crate.
 pub const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz");
 
 /// The targets in a crate of their own, because their dependencies take minutes to build.
@@ -215,8 +216,9 @@ fn add_document_seeds(add: AddSeed<'_>) {
     add("documents", "gzip", [&[JSON_AND_CODECS], &gzip[..]].concat());
 }
 
-/// Key files in each format, with few key derivation iterations. Some have no MAC, so that
-/// mutations reach the parser of their PKCS #12 bags.
+/// Key files in each format, with few key derivation iterations so that they open quickly. A
+/// mutated PKCS #12 file fails its integrity check (MAC) before its entries are parsed. So some
+/// files have no MAC, which lets mutations reach that parser.
 const KEY_STORES: [&str; 9] = [
     "generated-ec.pem",
     "keytool.jks",

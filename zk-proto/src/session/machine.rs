@@ -3,11 +3,10 @@
 //! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
 //! *probe*, which sends a four-letter word to a server.
 //!
-//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. A server may
-//! accept the TCP connection and then stay silent. If its host name has other addresses to try, the
-//! *address timer* (`address_deadline`) limits the TLS handshake, and restarts for the ZooKeeper
-//! handshake. It is off until TCP is connected. Its limit grows with the number of dials since a
-//! connection last worked (`dials_since_stable`).
+//! While it dials, the loop reports each [`Stage`]: DNS lookup, TCP connect, TLS. One address of a
+//! host may accept the TCP connection and then stay silent. To leave time for the host's other
+//! addresses, if any, the *address timer* (`address_deadline`) limits the TLS handshake, and
+//! restarts for the ZooKeeper handshake.
 //!
 //! `history` collects facts for [`Session::last_loss`], which explains a lost connection.
 
@@ -118,6 +117,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     #[inline]
     fn links_match(&self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
+        // An ended session never matches, so that the loop calls `wants` and learns of the end.
         let is_over = matches!(self.phase, Phase::Ended(_));
         !is_over && self.phase.link().map(|(id, _)| id) == link && self.probe.as_ref().map(|probe| probe.id) == probe
     }
@@ -166,8 +166,8 @@ impl<T, W: Clone> Session<T, W> {
         let previous_count = self.rotation.servers_per_name();
         self.rotation.note_addresses(addresses);
         if self.rotation.servers_per_name() != previous_count {
-            // This record of failed handshakes identifies a server by its position among the
-            // addresses, which depends on their count.
+            // This record of failed handshakes identifies servers by their positions among the
+            // addresses. A new count changes those positions, so discard the record.
             self.closed_handshakes = None;
         }
     }

@@ -18,9 +18,9 @@ pub(super) struct DriverSleep {
     /// `Some` while the driver sleeps. While awake, the driver keeps the waker itself, as
     /// `own_waker`. Moving it back and forth saves a clone for each sleep.
     waker: Option<Waker>,
-    /// Whether a caller has changed the state since the last `try_park_driver`. The flags below
-    /// count only while this is set. Otherwise a custom event loop that never calls `links_match`,
-    /// for example, could never sleep.
+    /// Whether a caller has changed the state since the last `try_park_driver`. A custom event loop
+    /// may never make one of the checks, which leaves that check's flag below set. So that such a
+    /// loop can still sleep, the flags count only while `has_changed` is set.
     has_changed: bool,
     is_link_check_outdated: bool,
     is_deadline_check_outdated: bool,

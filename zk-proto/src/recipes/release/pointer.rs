@@ -85,8 +85,8 @@ impl Store {
             let attempt = match pointer {
                 PointerState::ParentDeleted => WriteAttempt::Conflict,
                 PointerState::Known(prior_pointer) => {
-                    // Rewrite the release's node unchanged, to raise its version. A client that is
-                    // about to flag it for deletion then gets `BadVersion`.
+                    // Another client may be about to flag this release for deletion. Rewriting its
+                    // node unchanged raises the version, so that client gets `BadVersion`.
                     let rewrite = SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) };
                     let release_write = ReleaseWrite::BumpVersion { from: stat.version };
                     let switch = Switch { prior_pointer, name, release_write, required_session: None };
@@ -111,7 +111,8 @@ impl Store {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
-            // The server may lag, so read again, after a `sync` if the server can do one.
+            // A lagging server may have shown an old pointer. So before declining, read again,
+            // after a `sync` if the server can do one.
             match retries.retry_step(|| Found::read_after_sync_if_possible(client, &paths.current)).await? {
                 Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
                 Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),

@@ -4,10 +4,9 @@
 //! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
 //! as held locks, count as lost a safety *margin* before that.
 //!
-//! A server may answer while it is cut off from the leader, so [`ConfirmedBy`] says which replies
-//! count. Normally all do, but on ClickHouse Keeper the rule is `PingOrWrite`. After a throttled
-//! periodic `sync`, the rule is `SyncOrWrite`. On a read-only server it is `Nothing`, unless the
-//! session exists only there.
+//! Only the leader expires sessions, so a reply from a server that is cut off from the leader may
+//! prove nothing. [`ConfirmedBy`] therefore says which replies count: normally all, but none from a
+//! read-only server, unless the session exists only there.
 //!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
@@ -144,7 +143,8 @@ impl Liveness {
     /// Returns whether a successful reply can skip `handle_reply`, because the session is already
     /// confirmed as of `sent`. That is common: all requests of a batch have the same `sent`.
     ///
-    /// Under `SyncOrWrite`, no reply can skip it, because any may show that throttling has ended.
+    /// `SyncOrWrite` applies once the server has throttled a periodic `sync`. A successful reply
+    /// may end that rule, so `handle_reply` must then see every reply.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent)

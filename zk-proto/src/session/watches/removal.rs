@@ -71,7 +71,7 @@ impl<W: Clone> Registry<W> {
     fn next_removal(&self, path: PathKey) -> Option<Removal> {
         let record = self.paths.get(path);
         let used = self.used_lists(path);
-        // `maybe_on_server` has the lists whose removal was throttled.
+        // A throttled removal may have left a watch behind, so include `maybe_on_server`.
         let mut unused = record.on_server.union(record.maybe_on_server);
         unused.remove_all(used);
         if unused.is_empty() {
@@ -94,7 +94,8 @@ impl<W: Clone> Registry<W> {
         if !may_share_entries {
             return true;
         }
-        // A persistent watch needs both its entries, a recursive one only that in the data table.
+        // Both kinds need the data entry, so only the child entry can be removed. A persistent
+        // watch needs that entry too, whereas a recursive one does not.
         list == List::Child && !all_lists.contains(List::Persistent)
     }
 
@@ -118,7 +119,7 @@ impl<W: Clone> Registry<W> {
             WatchKind::Persistent if self.server_keeps_persistent_watch(watch.path) => ListSet::EMPTY,
             // Otherwise, it relies on a recursive watch on the same path.
             WatchKind::Persistent => ListSet::of(List::Recursive),
-            // A recursive watch gets no child events.
+            // A recursive watch gets no child events, so it cannot be the carrier.
             WatchKind::Child => ListSet::of(List::Persistent),
             // Data events reach both kinds. A recursive watch is never carried.
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => PERSISTENT_LISTS,

@@ -187,8 +187,8 @@ impl Variant {
     const ALL: [Self; 3] = [Self::Basic, Self::AfterRequest, Self::OneChangeBehind];
 }
 
-/// Marks the second variant in a run's name, as in `c1r3-slow-after`. `OneChangeBehind` uses the
-/// same suffix as `AfterRequest`.
+/// Marks a variant other than `Basic` in a run's name, as in `c1r3-slow-after`. No fault has both
+/// `AfterRequest` and `OneChangeBehind`, so one suffix serves for both.
 const SECOND_VARIANT_SUFFIX: &str = "-after";
 
 impl Injection {
@@ -210,9 +210,12 @@ impl Injection {
         }
         match (self.variant, self.fault) {
             (Variant::Basic, _) => self.is_basic_variant_applicable(context),
+            // This variant delays the reply, and only a request has one.
             (Variant::AfterRequest, Fault::Slow) => self.point.kind == PointKind::Request,
+            // A read changes no node, so only a write gets a second run with these two faults.
             (Variant::AfterRequest, Fault::Isolated) => context.is_write,
             (Variant::AfterRequest, Fault::Crashed) => context.is_in_process && context.is_write,
+            // With a single unseen change, hiding the newest would repeat the `Basic` run.
             (Variant::OneChangeBehind, Fault::Lagging) => context.unseen_changes >= 2,
             (Variant::AfterRequest | Variant::OneChangeBehind, _) => false,
         }

@@ -407,7 +407,8 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
 #[test]
 fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
     let (server, zk) = in_memory();
-    // `cat` fills the pipe, which the test never reads.
+    // `cat` fills the standard error pipe, which `zk` shares and the test never reads. Writing the
+    // message about the lost lock therefore blocks, but `zk` must still signal the command.
     let mut running = start_script(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
     running.stdout_line();
 
@@ -419,7 +420,7 @@ fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
 #[test]
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
-    // `zk` would warn of a `--grace` of a quarter of the session timeout or more.
+    // `zk` warns if `--grace` is a quarter of the session timeout or more, so keep it short.
     let mut running = start_script(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
     running.stdout_line();
 

@@ -47,7 +47,7 @@ impl Reconciler {
         match (next_action(last_stat.as_ref(), &view), last_stat) {
             (Action::Create, _) | (_, None) => self.recreate(),
             (Action::UpToDate, Some(stat)) => {
-                // If a delay has just ended, its repair is no longer needed.
+                // No repair is needed, so a later one must not reuse a delay that has just ended.
                 self.may_repair_without_delay = false;
                 self.publish_up_to_date(stat, generation);
                 self.renew_ttl_or_watch();
@@ -76,8 +76,8 @@ impl Reconciler {
         }
     }
 
-    /// Renews a TTL node that has no renewal scheduled. For any other node, waits for the next
-    /// change.
+    /// Waits for the next change, unless a TTL node has no renewal timer. Only a completed renewal
+    /// starts that timer, so such a node is renewed now.
     fn renew_ttl_or_watch(&mut self) {
         let needs_renewal = matches!(self.spec.mode, KeptMode::Ttl(_)) && self.node.ttl_timer.is_none();
         if needs_renewal {

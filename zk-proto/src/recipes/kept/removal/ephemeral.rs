@@ -23,8 +23,8 @@ pub(super) struct NodeToRemove {
     known_path: KnownPath,
     /// The client's last zxid when the removal began.
     last_zxid: Zxid,
-    /// Marks when the removal began. A retry waits for deletes that were lost since then, because a
-    /// stalled server could otherwise apply one to a later node at this path.
+    /// Tracks deletes whose replies were lost during this removal. A stalled server could apply one
+    /// late, to the next node at this path. So a retry first waits for such deletes.
     tracker: LateWriteTracker,
 }
 
@@ -62,12 +62,13 @@ impl Removable for NodeToRemove {
     }
 }
 
-/// A restored backup may bring the node back. So the client records that it once created the node,
-/// to recognize it and delete it again. A node whose full path is unknown is not recorded.
+/// If the ensemble is restored from a backup, the deleted node may return with no `KeptNode` left
+/// to remove it. So the client records the full path, if known, to delete the node again.
 impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.known_path == KnownPath::Full {
+            // A node that was created after the removal began is a different one.
             let possible_czxids = Zxid(0)..=self.last_zxid;
             record_created_nodes(client, *session, Place::ReleasedNode, path, possible_czxids);
         }

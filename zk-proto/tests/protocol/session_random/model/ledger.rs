@@ -103,7 +103,8 @@ pub(crate) struct UnreadableChildren {
 /// send it at any time, so writes may be lost. The check is then disabled for the rest of the run.
 #[derive(Default)]
 struct LostRequestCheck {
-    /// Set by a `Lost` result. The session reports the cause of the disconnect only afterwards.
+    /// Whether a request has failed with `Lost`. The session reports the cause of a disconnect only
+    /// after failing its requests, so the loss is remembered until the cause can be checked.
     has_lost_request: bool,
     is_disabled: bool,
 }
@@ -241,7 +242,8 @@ impl Ledger {
         self.awaiting_resync.clear();
         for (tag, watch) in &mut self.watches {
             if watch.is_set && watch.kind.is_persistent() {
-                // Persistent watches get no events for changes during the outage.
+                // Persistent watches get no events for changes during the outage. Forget the old
+                // states, or a reply that shows such a change would count as a missed event.
                 watch.known_states.clear();
                 self.awaiting_resync.insert(*tag);
             }

@@ -61,7 +61,9 @@ impl ConnectionChecker {
     /// changes since a zxid. Returns the oldest zxid that it may use on this connection.
     fn oldest_zxid_to_restore_from(&self, claimed: Zxid, clients: &ClientRecords) -> Zxid {
         match clients.interrupted_set_watches.get(&self.process) {
-            // The last connection broke while restoring watches, so events may still be missing.
+            // The last connection may have ended before its watches were restored. Events older
+            // than `claimed` may then be missing, so the client may ask from the earlier zxid
+            // again.
             Some(&interrupted_zxid) => interrupted_zxid.min(claimed),
             None => claimed,
         }
@@ -105,14 +107,16 @@ impl ConnectionChecker {
         let path = path_of(op, &body);
         recorder.trace_line(|| format!("{self} > #{xid} {op} {path}"));
         match (op, xid) {
-            // Pings and auth packets are only counted. All other requests join `in_flight` below.
+            // The replies to pings and auth packets are recognized by their fixed xids, so a count
+            // is enough to detect an unsolicited one. All other requests join `in_flight` below.
             (OpCode::Ping, PING_XID) => {
                 self.unanswered_pings += 1;
                 return Ok(());
             }
             (OpCode::Auth, AUTH_XID) => {
                 self.unanswered_auths += 1;
-                // The caller checks that known credentials precede all application requests.
+                // A client must send its known credentials before any application request. Record
+                // these, so that the caller of `check_request` can check that rule.
                 self.credentials.presented.insert(body);
                 return Ok(());
             }

@@ -64,8 +64,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
-/// On the server, -1 matches any version, so `.version(-1)` would silently disable the check that
-/// the caller asked for. This scenario asserts that the client refuses to send it.
+/// The name states the server's rule: -1 matches any version. So `.version(-1)` would silently
+/// disable the check that the caller asked for, and the client must refuse to send the request.
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();

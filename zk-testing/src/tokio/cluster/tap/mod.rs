@@ -140,6 +140,8 @@ impl Tap {
         }
 
         let has_changed_nodes = recent_changes(server, zxid_before).next().is_some();
+        // A repeated request that changes no node makes no progress, so it counts as polling. The
+        // link delays its replies after too many such requests in a row.
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
@@ -174,7 +176,7 @@ impl Tap {
         while let Some(frame) = take_frame(&mut self.partial_server_frame) {
             let frame = frame.freeze();
             if let Some(injection) = self.record_output(server, frame.slice(LENGTH_BYTES..), now) {
-                // The fault must not affect the frames before this one.
+                // The fault must not affect the frames before this one, so send those first.
                 last_arrival = last_arrival.max(link.send(forwarded.split().freeze(), delay, now));
                 self.inject(injection, server, link, now);
             }
@@ -243,6 +245,8 @@ impl Tap {
     /// Records a request, and returns the fault to inject there.
     fn record_request(&mut self, server: &Server, mut body: Decoder, is_repeated: bool) -> Option<Injection> {
         let RequestHeader { xid, op } = body.get().ok()?;
+        // Periodic requests continue until the test ends, so a fault at the last one would leave no
+        // time to recover. Record them as pings, which do not get the faults of requests.
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
         // Only the reply to `pending` is recorded. It stays `None` for a ping, and for a request
