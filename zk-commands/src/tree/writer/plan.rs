@@ -98,7 +98,8 @@ pub(super) enum Data {
 /// What the target has at the path of a node.
 #[derive(Default)]
 pub(super) struct ExistingNode {
-    /// All zeros if `getData` has failed, and the plan replaces neither the data nor the ACL.
+    /// If the data is unreadable, the `Stat` takes another request. The plan sends that only if it
+    /// replaces the data or the ACL, and otherwise leaves this all zeros.
     pub(super) stat: Stat,
     /// Empty if it was not read. It is needed only if the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
@@ -272,6 +273,7 @@ impl<'a> WritePlan<'a> {
         if self.is_reserved(&node.path) {
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
+        // ClickHouse Keeper reports an empty ACL for an open node, so treat an empty one as open.
         let acl = if self.write_options.no_acl { None } else { node.acl.map(open_if_empty) };
         Ok(Node { path, acl, ..node })
     }
@@ -295,7 +297,8 @@ impl<'a> WritePlan<'a> {
         let needs_get_data = nodes.iter().enumerate().filter(|(_, node)| may_exist(node));
         let mut needs_get_acl = Vec::new();
 
-        // First find out which nodes exist. The client can batch `getData`, but not `exists`.
+        // First find out which nodes exist. Use `getData`, because the client cannot batch
+        // `exists`.
         let get_data =
             |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(needs_get_data, get_data) {
@@ -336,7 +339,8 @@ impl<'a> WritePlan<'a> {
                 Ok(Some(ExistingNode { stat, acl: open_if_empty(acl), has_same_data }))
             }
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
-            // Only the `Stat` is needed, so try `exists`: before 3.8.4, it needs no permission.
+            // The ACL is unreadable too. With no ACL to write, the plan needs only the `Stat`, so
+            // try `exists`, which needs no permission before 3.8.4.
             Err(Error::Server(ErrorCode::NoAuth)) if node.acl.is_none() => {
                 let exists = self.session.without_chroot.exists(&node.path);
                 let stat = self.session.read(exists).map_err(|ReadError(error)| error)?;
@@ -377,7 +381,8 @@ impl<'a> WritePlan<'a> {
     fn acl_to_write(&self, node: &Node, existing: Option<&ExistingNode>) -> Result<Option<Rc<[Acl]>>, Failure> {
         let Some(wanted) = &node.acl else { return Ok(None) };
         let acl = with_known_hashes(wanted, existing.map_or(&[], |existing| &existing.acl));
-        // Without `may_be_masked`, an id that looks masked, such as `bob:x`, is meant literally.
+        // A masked id, such as `bob:x`, matches no password, so writing it would lock Bob out. But
+        // if no server can have masked this ACL, such an id is meant literally, and is allowed.
         if node.may_be_masked && has_masked_hashes(&acl) {
             return Err(self.refusal(
                 &node.path,

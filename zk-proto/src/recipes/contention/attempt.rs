@@ -100,8 +100,8 @@ impl ContenderQueue {
                     let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));
                 }
-                // A tied node has vanished. Its owner may have downgraded to a read lock, whose
-                // node has a lower number, so list again. `own` has already won the tie.
+                // `own` has won a tie, but a tied node has vanished. Its owner may have replaced it
+                // with a read lock's node, which is ahead but not in `names`. So list again.
                 Position::FirstUnlessDowngraded => {
                     let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
                     names = listed;
@@ -117,7 +117,7 @@ impl ContenderQueue {
 
             let likely_holder = match self.wait_for_node_ahead(&own, &names, predecessor, handover_watches).await? {
                 WaitOutcome::First(watch) => return Ok(JoinOutcome::First(Acquired { own, watch: Some(watch) })),
-                // The deleted node may have been a waiter and not the holder.
+                // The node ahead may have been just a waiter, so the lock may still be held.
                 WaitOutcome::ListAgain => None,
                 // Fast handover: the second node ahead is gone, so `own` is probably next.
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
@@ -155,7 +155,6 @@ impl ContenderQueue {
         }
     }
 
-    /// Watches `likely_holder` and `own`, if a fast handover has found a likely holder.
     async fn watch_for_handover(&self, own: &OwnNode, likely_holder: Option<&str>) -> Option<Watches> {
         Some(self.watch_as_next(own, likely_holder?).await)
     }

@@ -5,10 +5,6 @@
 //! session never expires. So once logins have failed for a whole session timeout, the client stops
 //! dialling until the servers have expired the session.
 //!
-//! Failures count only from 1.5 session timeouts after the disconnect. Until then, the client
-//! shortens its attempts in order to save the session, so a login may fail just for being slow.
-//! Handshakes without a login do not extend that period.
-//!
 //! The client does not declare the expiry itself, because it would then start a new session while
 //! the old one's ephemeral nodes still exist.
 
@@ -39,6 +35,9 @@ impl<T, W: Clone> Session<T, W> {
         if !has_login_failed || !has_renewed_session || !self.may_block_others_forever() {
             return None;
         }
+        // For 1.5 session timeouts after the disconnect, even if handshakes succeed, the client
+        // shortens its attempts to save the session. A login may then fail just for being slow, so
+        // the failure does not count.
         let are_attempts_shortened = self.liveness.time_left(self.now).is_some();
         if are_attempts_shortened {
             return None;
@@ -51,7 +50,7 @@ impl<T, W: Clone> Session<T, W> {
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
         let has_failed_for_a_timeout = self.now >= first + timeout;
-        // Servers expire sessions only at the end of a tick, which is at most half a timeout.
+        // Servers expire a session up to one tick after its timeout, so wait for both.
         has_failed_for_a_timeout.then(|| timeout + MAX_SERVER_TICK.of(timeout))
     }
 

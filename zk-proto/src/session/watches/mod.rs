@@ -62,7 +62,6 @@ impl<W> Watches<W> {
         Self { hash_key: HashKey::new([rng.next_u64(), rng.next_u64()]), registry: None }
     }
 
-    /// Returns the registry, without allocating it.
     pub(super) fn existing(&mut self) -> Option<&mut Registry<W>> {
         self.registry.as_deref_mut()
     }
@@ -86,8 +85,7 @@ pub(super) struct Registry<W> {
     /// The callers' watches, by `WatchId`. Those of one path form a linked list, grouped by kind
     /// and *state*: their `stage`, and whether they are carried.
     slots: Slots<W>,
-    /// For each path, the start of that linked list, and the server's lists that it is on. After a
-    /// throttled removal, it is only `maybe_on_server`.
+    /// For each path, its first watch in `slots`, and the server's lists that it is or may be on.
     paths: Paths,
     recursive: RecursiveWatches,
     /// Whether the server is known to keep all kinds of watches on one path: ZooKeeper since 3.9,
@@ -256,7 +254,8 @@ impl<W: Clone> Registry<W> {
         self.last_event_derived_for = None;
     }
 
-    /// Returns whether a watch on `path` matches. `is_match` may test only its kind and state.
+    /// Returns whether a watch on `path` matches. Only one watch of each kind and state is tested,
+    /// so `is_match` must not depend on other fields.
     fn has_watch(&self, path: PathKey, is_match: impl FnMut(&Watch<W>) -> bool) -> bool {
         self.one_watch_per_kind_and_state(path).any(is_match)
     }

@@ -68,17 +68,20 @@ impl Expired {
         if accepts_slow_round {
             self.slow_round()
         } else if self.is_taken_over {
+            // Two rounds, which start a quarter of the timeout apart.
             self.timeout / 2
         } else {
+            // Two rounds, which start a twentieth of the timeout apart.
             self.timeout / 10
         }
     }
 
     /// Returns how long a slow round may take.
     ///
-    /// The servers take turns at getting one long dial of 5 s, in case they are slow to answer. The
-    /// other dials share 2.5 s, and back-offs bring the total to just under 9 s. In some rounds,
-    /// the client extends the long dial, to reach even a very slow server.
+    /// In each round, one server gets a long dial, in case it is slow to answer. With a timeout of
+    /// 10 s, that dial takes 5 s, the others share 2.5 s, and back-offs bring the total to just
+    /// under 9 s. Sometimes the client extends the long dial to reach a very slow server. That
+    /// delays the other dials, so the check allows for the extension.
     fn slow_round(&self) -> Duration {
         let usual_round = self.timeout * 9 / 10;
         let usual_long_dial = self.timeout / 2;

@@ -264,8 +264,8 @@ impl Worker<PartitionScript> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                // The simulator injects quotas and ACLs. One at or below `PATH` may make `leave`
-                // fail without failing the run.
+                // The simulator injects quotas and ACLs, which can make the server refuse `leave`.
+                // That is no bug, so `&[PATH]` allows such a refusal at or below `PATH`.
                 self.release(&[PATH], share, self.choose(&RELEASE_MODES), LEAVE, Share::leave).await;
             }
             if let Err(ClientEnded) = self.sleep_up_to_ms(700).await {
@@ -291,7 +291,8 @@ impl Worker<PartitionScript> {
             Ok(share) => share,
             Err(error) => {
                 // The tasks of one process share a partitioner, which refuses an id that it already
-                // uses. Only a duplicate in another process becomes `Blocked`.
+                // uses. Only `COMMON_ID` can be chosen by two tasks, so any other error is a bug.
+                // (A duplicate in another process is not refused, but becomes `Blocked`.)
                 self.count("refused to join twice");
                 let is_duplicate_id = is_common && error.code() == Some(ErrorCode::NodeExists);
                 self.require(is_duplicate_id, || format!("{id} cannot join: {error}"));
@@ -341,7 +342,7 @@ impl Worker<PartitionScript> {
         // Real work takes time to stop. Meanwhile, no other member may get the partition as long as
         // its lock node exists.
         let pause = self.millis(0, 2_000);
-        // In `Phase::Leaving`, the run is over and all processes must end.
+        // In `Phase::Leaving`, all processes must end, so skip the pause.
         if self.phase() < Phase::Leaving {
             _ = self.sleep(pause).await;
         }

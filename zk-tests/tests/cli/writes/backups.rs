@@ -68,8 +68,8 @@ fn create_queues_and_phone_number(zk: &Zk) {
     let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
     let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
     let phone_number = "create -p /t/phones/0987654321\n";
-    // These must not raise the exported counter of `/t`. The export computes it from `cversion`,
-    // which ClickHouse Keeper also raises when a child's data is set.
+    // The export computes a counter from `cversion`, which ClickHouse Keeper also raises when a
+    // child's data is set. So set a child's data, to check that the counter of `/t` stays at 3.
     let sets = "set /t/r a\nset /t/r b\n";
     zk.run_with_stdin("shell", [drained, in_use, phone_number, sets].concat()).ok();
 }
@@ -184,8 +184,8 @@ fn an_export_names_the_options_that_its_import_needs() {
     for Case { path, option, value } in [
         // With its header, a request with 1 MiB of data exceeds the default size limit.
         Case { path: "/large", option: "--max-size", value: "2M" },
-        // The read-only ACL forbids creating the child. With any credentials, the import can give
-        // itself a temporary ACL entry.
+        // The read-only ACL forbids creating the child, so the import must add a temporary ACL
+        // entry for itself. That entry needs an identity, which any credentials provide.
         Case { path: "/fixed", option: "--auth", value: "digest:bob:pw" },
     ] {
         let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
@@ -214,6 +214,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
             // `/t/config`. The one on quotas omits `/other`, which is outside the exported tree.
             assert!(stderr.contains("1 other node\nzk: /t/brokers: an import does not restore the quota"), "{stderr}");
         }
+        // Only data versions and a quota have changed. An export has neither, so it is the same.
         assert_eq!(zk.run("export --acl --counters /t").stdout_text(), export_before_changes);
         // A plain export prints no such note.
         zk.ok("export /t");

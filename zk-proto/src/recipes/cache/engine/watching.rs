@@ -56,7 +56,7 @@ impl Engine {
     pub(super) fn handle_add_watch_error(&mut self, error: Error) {
         match error {
             Error::Server(ErrorCode::Unimplemented) => self.fall_back_to_per_node(FallbackReason::Unsupported),
-            // With one-shot watches, each read shows whether the client may read that node.
+            // Each node has its own ACL, so fall back to reads, which are checked per node.
             Error::Server(ErrorCode::NoAuth) => self.fall_back_to_per_node(FallbackReason::Denied),
             _ => match ErrorClass::of(&error) {
                 // The connection or the session was lost. Retry at once if the client is connected
@@ -65,6 +65,7 @@ impl Engine {
                     self.add_recursive_watch_if_missing();
                 }
                 ErrorClass::InDoubt | ErrorClass::SessionOver => {}
+                // Any other failure. Until a retry sets the watch, the cache misses changes.
                 ErrorClass::Throttled | ErrorClass::Definite => {
                     self.shared.change(|state| state.mark_view_stale());
                     self.retry_later();

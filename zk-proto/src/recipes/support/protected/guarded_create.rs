@@ -41,7 +41,8 @@ impl OwnNode {
             Ok(_) => self.forget_late_create_unless_stalled(),
             Err(WriteError::Failed(error)) => {
                 let has_ended_with_session = ErrorClass::of(error) == ErrorClass::SessionOver;
-                // Either the ephemeral node was never created, or the server deletes it.
+                // There is nothing to delete if the node was never created, or ends with its
+                // session.
                 if error.is_certainly_not_applied() || has_ended_with_session {
                     self.to_delete = None;
                 }
@@ -92,7 +93,7 @@ impl OwnNode {
                 Err(error) => error,
             };
             match disconnects.count_error(&error) {
-                // After `Lost`, `create` searches for the node and resends.
+                // Still below the limit, so return `Lost`, which makes `create` search and resend.
                 AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(Error::Lost),
                 AttemptError::LostTooOften | AttemptError::Other => Err(error),
             }

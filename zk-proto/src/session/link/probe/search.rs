@@ -68,7 +68,7 @@ impl<T, W: Clone> Session<T, W> {
             search.schedule_next(now, LONGEST_PAUSE);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
-        // A server whose last zxid is older than the session's would refuse the handshake.
+        // A server that lags behind the session would refuse the handshake, so ask before moving.
         self.start_probe(server, Question::LastZxid);
     }
 
@@ -83,13 +83,13 @@ impl<T, W: Clone> Session<T, W> {
         if !identity.is_resumable || other_servers == 0 {
             return Duration::MAX;
         }
-        // For the leader, the outage began with the last request that is known to have reached it.
-        // If there was none, assume the earliest time.
+        // The leader counts the timeout from the last request that reached it. If none is known to
+        // have, assume the worst case: the earliest time.
         let last_confirmed = self.liveness.confirmed();
         let outage_start = last_confirmed.unwrap_or(Instant::ORIGIN);
         let Some(time_left) = TimeLeft::new(identity.timeout, last_confirmed, outage_start, self.now) else {
-            // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
-            // for one more timeout, so probe twice in that time.
+            // The timeout has passed, but the ensemble may have been down. After a restart, it
+            // keeps the session for one more timeout, so probe twice in that time.
             return identity.timeout / 2;
         };
         // Aims to probe all other servers within a fixed part of the timeout.
@@ -99,7 +99,6 @@ impl<T, W: Clone> Session<T, W> {
     /// Moves to `server` as soon as no requests are in flight.
     pub(super) fn move_to_probed(&mut self, server: &Server) {
         self.rotation.override_next(server);
-        // Mark the connection for closing, and close it now if no request is in flight.
         self.leave();
         self.leave_if_idle();
     }

@@ -129,10 +129,11 @@ impl<T, W: Clone> Session<T, W> {
             Err(reason) => return Err(SubmitError { tag, reason }),
         };
 
-        // The server must support this opcode: for a multi, the newest one that it uses.
+        // An old server may lack an operation inside a multi, so record the newest one.
         draft.required_op = request.latest_op();
         draft.promised_size = promised_size.filter(|_| self.bundling.trusts_promise(request.op(), bytes));
-        // Note any ephemeral creates and deletes, under the id that `enqueue_draft` will assign.
+        // The session tracks its ephemeral nodes, but a create or delete counts only once its reply
+        // arrives. So note them under the id that `enqueue_draft` will assign.
         let id = RequestId(self.last_request_id + 1);
         let path_hash_key = self.watches.hash_key;
         self.ephemerals.note_request(id, request, &root, path_hash_key);

@@ -42,7 +42,8 @@ impl<T, W: Clone> Session<T, W> {
         let until = self.now + THROTTLE_BACKOFF;
         let throttled =
             ready.throttled_replay.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
-        // Once per back-off. Only a replay can contain persistent watches.
+        // Only replay frames contain persistent watches. One `Resync` covers the whole back-off, so
+        // only the first throttled replay frame needs one.
         let needs_resync = matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay_frame();
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, purpose: internal, frame: entry.owned_chunks().into() });

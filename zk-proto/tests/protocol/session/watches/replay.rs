@@ -188,8 +188,8 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     assert_eq!(lists.len(), 2);
     // First comes the throttled frame, unchanged.
     assert_eq!(lists[0], WatchPaths { persistent: vec!["/a".into(), "/b".into()], ..WatchPaths::default() });
-    // Then all watches of `/a` are replayed. The `exist` entry fires if `/a` was created meanwhile.
-    // Before 3.9 it would replace the persistent watch, so that one is listed again too.
+    // The second frame sets the one-shot watch, which fires if `/a` was created meanwhile. Before
+    // 3.9, that would replace the persistent watch on `/a`, so the frame sets that one again too.
     assert_eq!(
         lists[1],
         WatchPaths { exist: vec!["/a".into()], persistent: vec!["/a".into()], ..WatchPaths::default() }
@@ -361,7 +361,8 @@ fn removing_a_half_replayed_path_skips_no_watch_of_the_next_path() {
 }
 
 /// Before 3.9, a recursive watch replaces a child watch of the same path in the same frame. So the
-/// replay postpones the child watch to a later frame, and must still send it after the removal.
+/// replay postpones the child watch to a later frame. If the application removes the recursive
+/// watch between the two frames, the replay must still send the child watch.
 #[test]
 fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_during_the_replay() {
     // `helping_bytes` is the target size of a transmit, so each transmit has one frame.

@@ -104,9 +104,12 @@ impl Task {
 
         // A view that rejects the current data should still show an older value.
         match (seen.value, previous) {
-            // That value need not be `previous.value`: a subscriber can skip views.
+            // A subscriber can skip views, and so miss a valid write. The older value may therefore
+            // differ from `previous.value`, and any value is accepted.
             (Some(_), _) => self.count("seen rejected, with an older value"),
             (None, Some(previous)) if previous.value.is_some() => {
+                // The value is gone. A view forgets its value when the node is deleted or, in a
+                // map, emptied. So this is a bug unless that happened between the two views.
                 let may_forget_value = self.was_ever_absent_or_empty(path, previous.set_by, seen.set_by);
                 if !may_forget_value {
                     report("the view lost its last valid value when it rejected new data");
