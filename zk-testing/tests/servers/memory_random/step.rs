@@ -61,8 +61,8 @@ impl Handshake {
 pub(crate) enum RequestedSession {
     /// A new session, with this password in the request.
     New(Option<Vec<u8>>),
-    /// An earlier session, numbered in order of creation. If `has_correct_password` is false, the request
-    /// carries a wrong password.
+    /// An earlier session, numbered in order of creation. If `has_correct_password` is false, the
+    /// request carries a wrong password.
     Existing { number: usize, has_correct_password: bool },
     /// A session that never existed.
     Unknown(i64),

@@ -71,8 +71,8 @@ impl Store {
         Ok(match tracker.resend_delete(&self.client, session, item.path(), item.version(), exists).await? {
             Verdict::Applied(()) => DeleteOutcome::Done,
             Verdict::NotApplied => DeleteOutcome::Retry,
-            // `MayArriveLate`: the lost delete may still arrive. `Unknown`: the entry cannot be read, or
-            // is gone and any consumer may have deleted it.
+            // `MayArriveLate`: the lost delete may still arrive. `Unknown`: the entry cannot be
+            // read, or is gone and any consumer may have deleted it.
             Verdict::MayArriveLate(_) | Verdict::Unknown => DeleteOutcome::Unknown,
         })
     }
