@@ -42,7 +42,7 @@ impl<T, W: Clone> Session<T, W> {
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {
                     match self.skip_reply(input, len, limit) {
                         Ok(SkipProgress::Whole) => has_taken_frame = true,
-                        Ok(SkipProgress::Nothing | SkipProgress::Partly) => break,
+                        Ok(SkipProgress::AwaitingHeader | SkipProgress::Partly) => break,
                         Err(violation) => self.drop_link(violation.into()),
                     }
                 }

@@ -40,14 +40,11 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Notes that a request has finished. If it `has_timeout`, it leaves a stale deadline behind.
+    /// Call this when a request with a timeout has finished, which leaves a stale deadline behind.
     ///
     /// This needs no request id, because the deadline heap cannot remove a given entry. It lazily
     /// prunes the deadlines of all requests that are neither queued nor in flight.
-    pub(super) fn release_deadline(&mut self, has_timeout: bool) {
-        if !has_timeout {
-            return;
-        }
+    pub(super) fn prune_deadlines(&mut self) {
         let ready = if let Phase::Ready(ready) = &self.phase { Some(ready) } else { None };
         let send_queue = &self.send_queue;
         let is_in_flight = |request: RequestId| ready.is_some_and(|ready| ready.position(request).is_some());

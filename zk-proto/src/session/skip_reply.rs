@@ -44,7 +44,7 @@ impl<T, W: Clone> Session<T, W> {
         limit: usize,
     ) -> Result<SkipProgress, Violation> {
         // This is called only after the handshake.
-        let Phase::Ready(ready) = &mut self.phase else { return Ok(SkipProgress::Nothing) };
+        let Phase::Ready(ready) = &mut self.phase else { return Ok(SkipProgress::AwaitingHeader) };
         let too_long = || Violation::from(FrameError::TooLong { len, limit });
         let oldest = ready.in_flight.front().ok_or_else(too_long)?;
         let is_internal = matches!(oldest.owner, Owner::Session(_));
@@ -53,8 +53,7 @@ impl<T, W: Clone> Session<T, W> {
             return Err(too_long());
         }
         let Some(head) = input.get(LENGTH_FIELD_BYTES..oversize::HEAD_BYTES) else {
-            // Wait for the rest of the header.
-            return Ok(SkipProgress::Nothing);
+            return Ok(SkipProgress::AwaitingHeader);
         };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {

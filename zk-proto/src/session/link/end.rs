@@ -22,7 +22,7 @@ impl<T, W: Clone> Session<T, W> {
         if is_lost && matches!(self.phase, Phase::Ready(_)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
-        self.history.end_outage(Some(end), self.now);
+        self.history.record_session_end(end, self.now);
         let old_phase = self.enter(Phase::Ended(end));
         self.fail_pending_requests(old_phase, end);
         self.stats.note_outage_end(self.now);
@@ -72,8 +72,9 @@ impl<T, W: Clone> Session<T, W> {
             let removal = self.watches.get_or_create().cancel(watch);
             self.remove_from_server(removal);
         }
-        // Lets `deadlines` prune the entries of finished requests.
-        self.release_deadline(entry.has_timeout);
+        if entry.has_timeout {
+            self.prune_deadlines();
+        }
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);
             self.events.push_back(Event::Reply { tag, result: Err(error) });

@@ -41,7 +41,7 @@ impl<T, W: Clone> Session<T, W> {
         if entry.has_timeout {
             // Some timeouts exclude the wait behind other requests, so this reply restarts them.
             self.deadlines.note_reply(self.now);
-            self.release_deadline(entry.has_timeout);
+            self.prune_deadlines();
         }
         if let Some(watch) = entry.watch() {
             self.complete_watch(watch, entry.op, header.err, zxid_before);

@@ -66,8 +66,7 @@ impl OversizeReply {
 
 /// How much of an oversize reply `Session::skip_reply` has discarded.
 pub(in crate::session) enum SkipProgress {
-    /// The header has not arrived yet.
-    Nothing,
+    AwaitingHeader,
     Partly,
     Whole,
 }

@@ -214,7 +214,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Leaves the link for another server. An established link is only marked here: `leave_if_idle`
     /// drops it when all requests in flight are answered.
-    pub(in crate::session) fn leave(&mut self) {
+    pub(in crate::session) fn begin_leaving(&mut self) {
         // A closing session needs this link for `closeSession`.
         if self.closing.is_some() {
             return;

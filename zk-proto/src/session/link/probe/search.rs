@@ -99,7 +99,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Moves to `server` as soon as no requests are in flight.
     pub(super) fn move_to_probed(&mut self, server: &Server) {
         self.rotation.override_next(server);
-        self.leave();
+        self.begin_leaving();
         self.leave_if_idle();
     }
 }

@@ -27,8 +27,16 @@ use crate::{
 };
 
 impl History {
+    pub(crate) fn record_connected(&mut self, now: Instant) {
+        self.end_outage(None, now);
+    }
+
+    pub(crate) fn record_session_end(&mut self, end: End, now: Instant) {
+        self.end_outage(Some(end), now);
+    }
+
     /// Reports the outage if needed, and forgets its facts. `end` is `None` after a reconnect.
-    pub(crate) fn end_outage(&mut self, end: Option<End>, now: Instant) {
+    fn end_outage(&mut self, end: Option<End>, now: Instant) {
         let Some(log) = &mut self.log else { return };
         if let Some(mut lost) = log.lost.take() {
             lost.is_outage_over = true;

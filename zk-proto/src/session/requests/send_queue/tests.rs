@@ -25,12 +25,9 @@ fn an_entry_is_small_enough_to_be_moved_without_memcpy() {
 
 fn push(send_queue: &mut SendQueue<char>, number: u64, tag: char, payload: &Payload<'_>) {
     let xid = 1;
-    let default_acl = None;
-    let watch = false;
     let resend = false;
     let has_timeout = false;
-    let draft =
-        send_queue.draft(xid, OpCode::SetData, &Chroot::default(), default_acl, watch, |out| out.payload(payload));
+    let draft = send_queue.draft_plain(xid, OpCode::SetData, |out| out.payload(payload));
     send_queue.push(draft, id(number), caller(tag), resend, has_timeout);
 }
 

@@ -73,6 +73,17 @@ impl<T> SendQueue<T> {
         Draft { xid, op, start, bytes, required_op: op, promised_size: None, auth_entries }
     }
 
+    /// As `draft`, but with no chroot, default ACL or watch flag.
+    #[inline]
+    pub(in crate::session::requests) fn draft_plain(
+        &mut self,
+        xid: i32,
+        op: OpCode,
+        encode: impl FnOnce(&mut Encoder<'_>),
+    ) -> Draft {
+        self.draft(xid, op, &Chroot::default(), None, false, encode)
+    }
+
     pub(super) fn discard(&mut self, draft: Draft) {
         self.buffer.truncate(draft.start);
         // A frame that was too large to be sent must not keep its memory.

@@ -251,8 +251,7 @@ impl<T, W: Clone> Session<T, W> {
             _ => self.take_xid(),
         };
         let id = self.take_request_id();
-        let watch_flag = false;
-        let draft = self.send_queue.draft(xid, op, &Chroot::default(), None, watch_flag, encode);
+        let draft = self.send_queue.draft_plain(xid, op, encode);
         // Keep the frames of these requests, which are retried if the server throttles them.
         let resend = is_set_watches || matches!(internal, Internal::RemoveWatches { .. });
         let has_timeout = false;

@@ -33,7 +33,9 @@ impl<T, W: Clone> Session<T, W> {
             return None;
         }
         let removed = self.cancel_if_queued(request)?;
-        self.release_deadline(removed.has_timeout);
+        if removed.has_timeout {
+            self.prune_deadlines();
+        }
         // There is no tag if an earlier withdrawal or timeout has detached the request.
         let tag = removed.tag?;
         self.stats.withdrawn(removed.op);
@@ -73,7 +75,9 @@ impl<T, W: Clone> Session<T, W> {
 
     pub(in crate::session::requests) fn fail_queued(&mut self, request: RequestId, error: RequestError) {
         let Some(removed) = self.cancel_if_queued(request) else { return };
-        self.release_deadline(removed.has_timeout);
+        if removed.has_timeout {
+            self.prune_deadlines();
+        }
         self.stats.failed(removed.op, error);
         if let Some(tag) = removed.tag {
             self.events.push_back(Event::Reply { tag, result: Err(error) });
@@ -81,7 +85,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Dequeues a request, or detaches it if other watches depend on its watch. Follow this with
-    /// `release_deadline`, to cancel the request's timeout.
+    /// `prune_deadlines` if the request's timeout is still running.
     pub(in crate::session) fn cancel_if_queued(&mut self, request: RequestId) -> Option<Removed<T>> {
         let entry = self.send_queue.get_mut(request)?;
         let needed_watch = entry.watch().filter(|watch| self.watches.is_needed_by_other_watches(*watch));
