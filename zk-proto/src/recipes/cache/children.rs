@@ -90,8 +90,8 @@ impl ChildrenCache {
     ///
     /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn new(client: &Client, parent: &str) -> Result<Self, Error> {
-        let keeps_data = true;
-        Self::start(client, parent, keeps_data)
+        path::validate(parent)?;
+        Ok(Self::start(client, Scope::children_of(parent.into())))
     }
 
     /// Like [`new`](Self::new), but caches only the children's names and `Stat`s, and does not read
@@ -101,18 +101,14 @@ impl ChildrenCache {
     ///
     /// Returns [`Error::Invalid`] if the path is not valid.
     pub fn without_data(client: &Client, parent: &str) -> Result<Self, Error> {
-        let keeps_data = false;
-        Self::start(client, parent, keeps_data)
+        path::validate(parent)?;
+        Ok(Self::start(client, Scope { keeps_data: false, ..Scope::children_of(parent.into()) }))
     }
 
-    fn start(client: &Client, parent: &str, keeps_data: bool) -> Result<Self, Error> {
-        path::validate(parent)?;
-        let root = parent.into();
-        // This is a tree cache of depth 1 that hides its root, and has no path filters.
-        let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
+    fn start(client: &Client, scope: Scope) -> Self {
         // A recursive watch would also report nodes below the children. So start with a watch per
         // node; the background task switches when there are many children.
-        Ok(Self(Handle::start(client, scope, WatchMode::PerNode, default_window(client))))
+        Self(Handle::start(client, scope, WatchMode::PerNode, default_window(client)))
     }
 
     /// Returns the path of the parent.

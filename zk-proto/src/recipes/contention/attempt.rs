@@ -60,10 +60,10 @@ impl ContenderQueue {
         drop(pending_try);
 
         // List again if the first list has failed, or may predate the node because the create was
-        // resent. `list` returns `None` if the node has been deleted.
+        // resent.
         let names = match first_list {
             Some(names) if proves_own_node_exists(&names, &own) => Some(names),
-            Some(_) | None => self.list(session, &own).await?,
+            Some(_) | None => self.list_unless_deleted(session, &own).await?,
         };
         let Some(names) = names else { return Ok(already_deleted(own)) };
         self.wait_until_first(own, names, when_busy).await
@@ -103,7 +103,9 @@ impl ContenderQueue {
                 // `own` has won a tie, but a tied node has vanished. Its owner may have replaced it
                 // with a read lock's node, which is ahead but not in `names`. So list again.
                 Position::FirstUnlessDowngraded => {
-                    let Some(listed) = self.list(session, &own).await? else { return Ok(already_deleted(own)) };
+                    let Some(listed) = self.list_unless_deleted(session, &own).await? else {
+                        return Ok(already_deleted(own));
+                    };
                     names = listed;
                     tie_break = TieBreak::AssumeOwnIsOldest;
                     continue;
@@ -123,7 +125,7 @@ impl ContenderQueue {
                 WaitOutcome::ListAndWatch { likely_holder } => Some(likely_holder),
             };
             let (listed, new_watches) =
-                join(self.list(session, &own), self.watch_for_handover(&own, likely_holder)).await;
+                join(self.list_unless_deleted(session, &own), self.watch_for_handover(&own, likely_holder)).await;
             let Some(listed) = listed? else { return Ok(already_deleted(own)) };
             names = listed;
             handover_watches = new_watches;

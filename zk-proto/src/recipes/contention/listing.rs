@@ -45,7 +45,11 @@ impl ContenderQueue {
 
     /// Lists the nodes of the queue. Returns `None` if the contender's own node is known to be
     /// deleted. The caller still has to look for the node's name in the list.
-    pub(super) async fn list(&self, session: SessionId, own: &OwnNode) -> Result<Option<Children>, Error> {
+    pub(super) async fn list_unless_deleted(
+        &self,
+        session: SessionId,
+        own: &OwnNode,
+    ) -> Result<Option<Children>, Error> {
         match retry_in_session(&self.client, || self.list_once(session, own)).await {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             names => names,

@@ -40,7 +40,7 @@ impl HolderLimit {
     }
 
     /// Returns `None` if the node named `own` is not in `names`.
-    pub(crate) fn nodes_ahead<'a>(&self, own: &str, names: &'a Children) -> Option<NodesAhead<'a>> {
+    pub(crate) fn nodes_ahead_if_listed<'a>(&self, own: &str, names: &'a Children) -> Option<NodesAhead<'a>> {
         let number = names.iter().find(|name| *name == own).and_then(self.parse)?.number;
         let others = names.iter().filter(|name| *name != own && (self.is_blocking)(name)).filter_map(self.parse);
         // Sequence numbers can wrap around, so compare offsets.

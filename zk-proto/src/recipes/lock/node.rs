@@ -134,8 +134,8 @@ impl GuardedNode {
             return Ok(NodeState::Removed);
         }
         let (names, _) = list?;
-        // `None` means that this node is not in the list.
-        let Some(NodesAhead { lower_numbered, tied }) = limit.nodes_ahead(path::name(&self.path), &names) else {
+        let Some(NodesAhead { lower_numbered, tied }) = limit.nodes_ahead_if_listed(path::name(&self.path), &names)
+        else {
             return Ok(NodeState::Removed);
         };
         let ahead = lower_numbered + self.count_older(&priority_client, tied).await?;

@@ -309,8 +309,7 @@ impl Semaphore {
     ) -> Result<Option<u32>, SemaphoreError> {
         let mut watchers: Option<Watchers> = None;
         loop {
-            // `None` means that `lock_node` was deleted.
-            let Some((snapshot, new_watchers)) = self.watch_snapshot(lock_node).await? else { return Ok(None) };
+            let Some((snapshot, new_watchers)) = self.watch_if_lock_held(lock_node).await? else { return Ok(None) };
             if !snapshot.contains_all(own) || blocks_smaller_calls(count, snapshot.max) {
                 return Ok(None);
             }

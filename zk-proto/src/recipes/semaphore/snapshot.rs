@@ -36,7 +36,7 @@ pub(super) struct Watchers {
     leases: Option<CheckedWatcher>,
     /// `None` if the maximum is fixed.
     max: Option<CheckedWatcher>,
-    /// Always `Some`: without this node, `watch_snapshot` returns no watchers.
+    /// Always `Some`: without this node, `watch_if_lock_held` returns no watchers.
     lock_node: Option<CheckedWatcher>,
 }
 
@@ -112,7 +112,7 @@ impl Semaphore {
 
     /// Like [`snapshot`](Self::snapshot), but also sets watches. `lock_node` is the caller's node
     /// in the lock that serializes acquires. Returns `None` if it has been deleted.
-    pub(super) async fn watch_snapshot(
+    pub(super) async fn watch_if_lock_held(
         &self,
         lock_node: &OwnNode,
     ) -> Result<Option<(Snapshot, Watchers)>, SemaphoreError> {

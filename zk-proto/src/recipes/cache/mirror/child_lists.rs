@@ -52,8 +52,7 @@ impl Mirror {
     /// the children of an earlier root, for `reconcile_children` to replace or remove.
     fn store_hidden_root(&mut self, stat: &Stat) {
         let node = Arc::new(CachedNode { data: Bytes::new(), stat: *stat });
-        let is_visible = false;
-        self.nodes.insert(self.scope.root.clone(), StoredNode::new(node, is_visible));
+        self.nodes.insert(self.scope.root.clone(), StoredNode::hidden(node));
     }
 
     /// Records that the children of `path` are known and watched.

@@ -88,7 +88,7 @@ impl Mirror {
                 } else if is_visible {
                     self.changed.push(path.clone());
                 }
-                place.insert(StoredNode::new(Arc::new(node), is_visible))
+                place.insert(StoredNode { is_visible, ..StoredNode::hidden(Arc::new(node)) })
             }
             Entry::Occupied(stored) => {
                 let stored = stored.into_mut();

@@ -37,8 +37,8 @@ pub(super) struct StoredNode {
 }
 
 impl StoredNode {
-    pub(super) fn new(node: Arc<CachedNode>, is_visible: bool) -> Self {
-        Self { acl_version: node.stat.aversion, node, is_visible, list: ChildListState::default() }
+    pub(super) fn hidden(node: Arc<CachedNode>) -> Self {
+        Self { acl_version: node.stat.aversion, node, is_visible: false, list: ChildListState::default() }
     }
 
     /// Applies a new read of the same node. Returns whether its data was set in between.

@@ -58,6 +58,22 @@ pub(super) struct SentRead {
     pub(super) is_awaited: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    PossibleAddition,
+    Update,
+    Deletion,
+}
+
+/// How to read a node that an event has reported as deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfDeleted {
+    AnswerLocally,
+    /// Keeps the node cached until the reply, which follows all events of the deleting transaction.
+    /// That transaction may also have created a replacement.
+    AskServer,
+}
+
 impl PendingReads {
     pub(super) fn new(hash_key: HashKey) -> Self {
         Self {
@@ -98,20 +114,14 @@ impl PendingReads {
         self.resync_blockers = self.table.len();
     }
 
-    /// Queues a read because the node has changed. `may_add_node` makes the read an addition.
-    pub(super) fn queue_for_change(
-        &mut self,
-        path: Arc<str>,
-        read_kind: ReadKind,
-        expected: Expected,
-        may_add_node: bool,
-    ) {
+    /// Queues a read because the node has changed.
+    pub(super) fn queue_for_change(&mut self, path: Arc<str>, read_kind: ReadKind, change: Change) {
         let index = self.table.find_or_insert(path, read_kind);
         self.table.queue_or_mark_outdated(index);
         let Some(entry) = self.table.at(index) else { return };
         let was_deleted = entry.expected == Expected::Deleted;
-        entry.expected = expected;
-        if may_add_node {
+        entry.expected = if change == Change::Deletion { Expected::Deleted } else { Expected::Anything };
+        if change == Change::PossibleAddition {
             self.additions.insert(&mut entry.addition);
         }
         // A parent must be read before its child. Deleting a tree queues `/a/b` before `/a`, which
@@ -164,15 +174,13 @@ impl PendingReads {
         self.table.get(path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. The transaction that deleted a node may also have created its
-    /// replacement. `force_request` asks the server even about a `Deleted` node, so that the node
-    /// stays cached until the reply, which follows all events of that transaction.
-    pub(super) fn take_next(&mut self, force_request: bool) -> Option<PendingRead> {
+    /// Takes the next read to send.
+    pub(super) fn take_next(&mut self, if_deleted: IfDeleted) -> Option<PendingRead> {
         let index = self.table.pop_queued()?;
         let entry = self.table.at(index)?;
         // The expectation holds for this attempt only, not for a resend.
         let expected = match std::mem::take(&mut entry.expected) {
-            Expected::Deleted if force_request => Expected::Anything,
+            Expected::Deleted if if_deleted == IfDeleted::AskServer => Expected::Anything,
             expected => expected,
         };
         entry.sent = Some(InFlight { resync_id: self.resync_id, is_outdated: false });

@@ -25,6 +25,14 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    pub(crate) fn whole_tree(root: Arc<str>) -> Self {
+        Self { root, shows_root: true, depth: usize::MAX, keeps_data: true, accept: None, descend: None }
+    }
+
+    pub(crate) fn children_of(parent: Arc<str>) -> Self {
+        Self { shows_root: false, depth: 1, ..Self::whole_tree(parent) }
+    }
+
     pub(crate) fn is_children_cache(&self) -> bool {
         !self.shows_root && self.depth == 1
     }

@@ -23,8 +23,7 @@ const MAX_REREAD_BYTES: usize = 0;
 /// Returns an empty mirror of `/r` that has begun its first resync. Its `depth` and `max_in_flight`
 /// are high enough not to matter.
 fn mirror(watch_mode: WatchMode) -> Mirror {
-    let root = "/r".into();
-    let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
+    let scope = Scope { depth: 9, ..Scope::whole_tree("/r".into()) };
     let max_in_flight = 64;
     let any_key = HashKey::new([1, 2]);
     let mut mirror = Mirror::new(scope, watch_mode, max_in_flight, any_key);
@@ -35,9 +34,7 @@ fn mirror(watch_mode: WatchMode) -> Mirror {
 impl Mirror {
     /// Takes the next queued read, which is then in flight.
     fn take_next_read(&mut self) -> Option<PendingRead> {
-        // `true` would ask the server even about a node that an event has reported as deleted.
-        let force_request = false;
-        self.pending_reads.take_next(force_request)
+        self.pending_reads.take_next(IfDeleted::AnswerLocally)
     }
 }
 

@@ -7,8 +7,7 @@ use super::*;
 
 fn nodes(paths: &[&str]) -> Nodes {
     let node = Arc::new(CachedNode { data: Bytes::new(), stat: Stat::default() });
-    let is_visible = true;
-    let stored = || StoredNode::new(node.clone(), is_visible);
+    let stored = || StoredNode { is_visible: true, ..StoredNode::hidden(node.clone()) };
     Nodes { nodes: paths.iter().map(|path| ((*path).into(), stored())).collect(), recent_parent: None }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 fn scope(root: &str, depth: usize) -> Scope {
-    Scope { root: root.into(), shows_root: true, depth, keeps_data: true, accept: None, descend: None }
+    Scope { depth, ..Scope::whole_tree(root.into()) }
 }
 
 #[test]
