@@ -79,12 +79,8 @@ impl SharedStatus {
         }
     }
 
-    /// Sets the state, and returns whether it changed. `generation` is that of the data on the
-    /// server, if known. A present node is current only if that is the latest generation.
-    pub(super) fn publish(&mut self, mut state: KeptState, generation: Option<u64>) -> bool {
-        if let KeptState::Present(presence) = &mut state {
-            presence.is_current = generation == Some(self.generation);
-        }
+    /// Sets the state, and returns whether it changed.
+    pub(super) fn publish(&mut self, state: KeptState) -> bool {
         let is_new = self.state != state;
         self.state = state;
         is_new

@@ -31,21 +31,20 @@ impl ProtectedCreate<'_> {
     pub(super) async fn create_in_session(&self, session: SessionId) -> Result<Created, Error> {
         let (client, request, _) = self.call.parts();
         // Exempts the search and the cleanup from the client's request timeout.
-        let client = &client.for_recipe();
+        let recipe_client = &client.for_recipe();
         let (parent, name) = split_path(request.path);
         // Recipes tag their GUIDs, so that the client can delete tagged nodes that have no guard.
-        // This node must outlive its guard, so its GUID gets no tag.
-        let unique_name = &format!("_c_{}-{name}", Guid::new(client, session).dashed());
+        // This node must outlive its guard.
+        let untagged_guid = Guid::new(recipe_client, session);
+        let unique_name = &format!("_c_{}-{name}", untagged_guid.dashed());
 
-        // The full path is unknown until the reply, so the guard finds the node by its prefix.
         let to_delete = NodeToDelete::ByUniquePrefix { parent: parent.to_owned(), prefix: unique_name.clone() };
-        let unknown_path = String::new();
-        let guard = OwnNode::before_create(client, session, unknown_path, to_delete);
+        let guard = OwnNode::with_unknown_path(recipe_client, session, to_delete);
 
         // `finish` gets the result of `create`, and a `tracker` of server stalls since it began.
         let create = || self.create_or_find(guard, parent, unique_name);
         let finish = |tracker, result| self.finish(tracker, result, unique_name);
-        with_late_write_tracker(client, create, finish).await
+        with_late_write_tracker(recipe_client, create, finish).await
     }
 
     /// Runs steps 1 and 2. Gives up if the create keeps causing disconnects.
@@ -55,11 +54,11 @@ impl ProtectedCreate<'_> {
         parent: &str,
         unique_name: &str,
     ) -> Result<(OwnNode, Created), Error> {
-        let client = &guard.client().clone();
+        let recipe_client = &guard.client().clone();
         let session = guard.session();
         let requested_path = child(parent, unique_name);
-        let send = |disconnects| self.send(&requested_path, session, disconnects);
-        let find = || find_node(client, session, parent, unique_name);
+        let send = |lost_attempts| self.send(&requested_path, session, lost_attempts);
+        let find = || find_node(recipe_client, session, parent, unique_name);
         let created = guard.create_with_loss_limit(send, find).await?;
         Ok((guard, created))
     }
@@ -96,9 +95,9 @@ impl ProtectedCreate<'_> {
 
     /// Sends the create once, and creates missing ancestors if the call asks for that.
     ///
-    /// `disconnects` counts the connections that earlier attempts may have broken. After several,
+    /// `lost_attempts` counts earlier attempts that may have caused a disconnect. After several,
     /// the session sends the create alone.
-    async fn send(&self, path: &str, session: SessionId, disconnects: u8) -> Result<Created, Error> {
+    async fn send(&self, path: &str, session: SessionId, lost_attempts: u8) -> Result<Created, Error> {
         // No `for_recipe` here: the create is the program's own write.
         let (client, request, timeout) = self.call.parts();
         let default_acl = self.default_acl_by_path();
@@ -107,7 +106,7 @@ impl ProtectedCreate<'_> {
         let create = || {
             let acl = request.acl.or(default_acl.as_deref());
             let call = client.create(path, request.data.clone()).mode(request.mode).optional_acl(acl);
-            call.timeout(timeout.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(disconnects)
+            call.timeout(timeout.unwrap_or(Duration::MAX)).in_session(session).with_lost_attempts(lost_attempts)
         };
         if !self.creates_parents {
             return create().await;
@@ -130,14 +129,14 @@ impl ProtectedCreate<'_> {
 
 /// Searches for the node after a lost reply. Errors say that the create may have been applied.
 async fn find_node(
-    client: &Client,
+    recipe_client: &Client,
     session: SessionId,
     parent: &str,
     unique_name: &str,
 ) -> Result<Option<Created>, Error> {
     let any_suffix = |_: &str| true;
-    let search = || search::find_own_ephemeral_with_stat(client, session, parent, unique_name, any_suffix);
-    retry_throttled(client, search).await.map_err(mark_maybe_applied)
+    let search = || search::find_own_ephemeral_with_stat(recipe_client, session, parent, unique_name, any_suffix);
+    retry_throttled(recipe_client, search).await.map_err(mark_maybe_applied)
 }
 
 /// Splits a valid path into its parent and its name. The name of a sequential node may be empty.

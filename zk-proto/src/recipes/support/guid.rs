@@ -21,7 +21,7 @@ use crate::{
 pub(crate) struct Guid([u8; 16]);
 
 impl Guid {
-    /// Returns a new name. `session` is any session that the client has or had.
+    /// Returns a new, untagged name. `session` is any session that the client has or had.
     pub(crate) fn new(client: &Client, session: SessionId) -> Self {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);

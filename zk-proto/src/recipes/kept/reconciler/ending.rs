@@ -58,8 +58,7 @@ impl Reconciler {
         let Phase::Stepping(running) = &mut self.phase else { return };
         match running.await.effect {
             Effect::SequentialCreated { path, .. } => self.location = Location::Known(path.into()),
-            // `NotCreated` after a failed create, still `InDoubt` after a failed search.
-            Effect::Failed { step, .. } => self.location.handle_failure(step),
+            Effect::Failed { step, .. } => self.location.record_whether_in_doubt(step),
             // These cannot occur while the path is unknown.
             Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
         }

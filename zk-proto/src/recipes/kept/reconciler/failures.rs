@@ -35,8 +35,7 @@ pub(super) enum StatFreshness {
 
 impl Reconciler {
     pub(super) fn handle_failure(&mut self, error: &Error, step: StepKind, freshness: StatFreshness) {
-        // Records whether the step may have left a sequential node whose path is unknown.
-        self.location.handle_failure(step);
+        self.location.record_whether_in_doubt(step);
         match ErrorClass::of(error) {
             ErrorClass::InDoubt => self.handle_lost_reply(step, freshness),
             ErrorClass::SessionOver => {
@@ -112,7 +111,7 @@ impl Reconciler {
         if step == StepKind::Create && node_exists {
             // The server checks permissions before existence, so the refusal hides a `NodeExists`.
             // The check has found the node, so continue with it.
-            return self.act_on_last_stat();
+            return self.start_next_step();
         }
         self.publish_failure(error);
         let delay = self.backoff.wait(&self.client);
@@ -121,7 +120,7 @@ impl Reconciler {
 
     fn act_or_recheck(&mut self, freshness: StatFreshness) {
         match freshness {
-            StatFreshness::Fresh => self.act_on_last_stat(),
+            StatFreshness::Fresh => self.start_next_step(),
             StatFreshness::Stale => self.start_check(),
         }
     }

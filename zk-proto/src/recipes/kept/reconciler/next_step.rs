@@ -30,9 +30,9 @@ use crate::{
 const MAX_SKIPPED_DELAY: Duration = Duration::from_millis(200);
 
 impl Reconciler {
-    /// Starts the next step. The node must have been checked, so a `last_stat` of `None` means
-    /// that it is missing.
-    pub(super) fn act_on_last_stat(&mut self) {
+    /// Chooses the step from `last_stat`. The node must have been checked, so `None` means that it
+    /// is missing.
+    pub(super) fn start_next_step(&mut self) {
         let Some(session) = self.session else { return };
         let generation = self.acknowledge_desired_data().generation;
         let view = LocalView {
@@ -114,7 +114,7 @@ impl Reconciler {
             self.accept(data, desired.generation);
         }
         // Reports the node as up to date, or writes data that the caller has set meanwhile.
-        self.act_on_last_stat();
+        self.start_next_step();
     }
 
     /// Returns whether to overwrite data that another client has written. Even with `Accept`, the

@@ -2,8 +2,8 @@
 //!
 //! The task works in *steps*. For example, one step pipelines a `setData` with a *check*: an
 //! `exists` that sets a watch. If both return the same `mzxid`, the node still has the data that
-//! was written. So the task stores both results, and `act_on_last_stat` chooses the next step from
-//! them. The stored `Stat` is `Fresh` if this step has read it.
+//! was written. So the task stores both results, and chooses the next step from them.
+//! The stored `Stat` is `Fresh` if this step has read it.
 //!
 //! A *generation* identifies the data. It grows each time the caller sets new data.
 
@@ -49,7 +49,7 @@ impl Reconciler {
             // The step has renewed the node's TTL.
             Effect::Touched => {
                 self.schedule_ttl_renewal();
-                self.act_on_last_stat();
+                self.start_next_step();
             }
             // The step's own error takes precedence over `check_error`.
             Effect::Failed { error, step } => self.handle_failure(&error, step, stat_freshness),
@@ -58,7 +58,7 @@ impl Reconciler {
 
     fn continue_after_check(&mut self, check_error: Option<Error>) {
         match check_error {
-            None => self.act_on_last_stat(),
+            None => self.start_next_step(),
             Some(error) => self.handle_failure(&error, StepKind::Check, StatFreshness::Stale),
         }
     }

@@ -19,14 +19,10 @@ const SESSION_TIMEOUTS_BEFORE_WARNING: u32 = 2;
 /// What `logged_error` holds once a blocked path has been logged.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
-/// Each change of the desired data gets a number, its *generation*. If the node's generation is
-/// unknown, its data may be outdated, so `status.publish` clears `Presence::is_current`.
-const UNKNOWN_GENERATION: Option<u64> = None;
-
 impl Reconciler {
     /// Publishes `state`, and wakes the handle's waiters if it has changed.
     pub(super) fn publish(&self, state: KeptState) {
-        self.status.update(|status| status.publish(state, UNKNOWN_GENERATION));
+        self.status.update(|status| status.publish(state));
     }
 
     pub(super) fn publish_failure(&self, error: &Error) {
@@ -34,7 +30,7 @@ impl Reconciler {
         self.status.update(|status| {
             is_new = status.logged_error.as_ref() != Some(error);
             status.logged_error = Some(error.clone());
-            status.publish(KeptState::Failed(error.clone()), UNKNOWN_GENERATION)
+            status.publish(KeptState::Failed(error.clone()))
         });
         if is_new {
             Report::KeptNodeFailed(error).emit(&self.client, &self.spec.path);
@@ -43,19 +39,20 @@ impl Reconciler {
 
     /// Reports that the node exists, although its data may differ from the caller's.
     pub(super) fn publish_present_with_unconfirmed_data(&self, stat: Stat) {
-        if let Some(state) = self.present_state(stat) {
-            self.publish(state);
+        if let Some(presence) = self.unconfirmed_presence(stat) {
+            self.publish(KeptState::Present(presence));
         }
     }
 
-    /// Reports that the node has this `generation` of the caller's data. The caller may have set
-    /// a newer one by now.
+    /// Reports that the node has this `generation` of the caller's data. Each change of the data
+    /// starts a new generation, so the caller may have set a newer one by now.
     pub(super) fn publish_up_to_date(&self, stat: Stat, generation: u64) {
-        let Some(state) = self.present_state(stat) else { return };
+        let Some(presence) = self.unconfirmed_presence(stat) else { return };
         let mut has_recovered = false;
         self.status.update(|status| {
             has_recovered = status.logged_error.take().is_some();
-            status.publish(state, Some(generation))
+            let is_current = generation == status.generation;
+            status.publish(KeptState::Present(Presence { is_current, ..presence }))
         });
         if has_recovered {
             Report::KeptNodeRecovered.emit(&self.client, &self.spec.path);
@@ -63,10 +60,9 @@ impl Reconciler {
     }
 
     /// Returns `None` while the number of a sequential node is unknown.
-    fn present_state(&self, stat: Stat) -> Option<KeptState> {
+    fn unconfirmed_presence(&self, stat: Stat) -> Option<Presence> {
         let path = self.location.path()?.clone();
-        // `status.publish` sets `is_current`.
-        Some(KeptState::Present(Presence { path, created: stat.czxid, is_current: false }))
+        Some(Presence { path, created: stat.czxid, is_current: false })
     }
 
     /// Starts or stops the timer that leads to `report_blocked`.

@@ -71,8 +71,8 @@ impl OwnNode {
     /// Like [`create`](Self::create), but gives up if the write keeps causing disconnects, as
     /// oversized data does.
     ///
-    /// `send` gets the number of such disconnects so far. It must pass that to its request's
-    /// `with_lost_attempts`, or further disconnects are not counted.
+    /// `send` gets the number of attempts lost in this way. It must pass that to its request's
+    /// `with_lost_attempts`, or further losses are not counted.
     ///
     /// # Errors
     ///
@@ -86,13 +86,13 @@ impl OwnNode {
         S: Future<Output = Result<T, Error>>,
         F: Future<Output = Result<Option<T>, Error>>,
     {
-        let disconnects = DisconnectCount::default();
+        let lost_attempts = DisconnectCount::default();
         let write = || async {
-            let error = match send(disconnects.get()).await {
+            let error = match send(lost_attempts.get()).await {
                 Ok(created) => return Ok(Some(created)),
                 Err(error) => error,
             };
-            match disconnects.count_error(&error) {
+            match lost_attempts.count_error(&error) {
                 // Still below the limit, so return `Lost`, which makes `create` search and resend.
                 AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(Error::Lost),
                 AttemptError::LostTooOften | AttemptError::Other => Err(error),

@@ -88,9 +88,13 @@ pub(crate) async fn create_followed_by(
     on_resend: &(dyn Fn() + Sync),
 ) -> Result<OwnNode, Error> {
     let path_prefix = child(spec.parent, spec.prefix);
-    // Make the guard first, so that a cancelled call leaves no node. It gets its path later.
-    let mut guard = OwnNode::before_create(client, session, String::new(), spec.node_to_delete());
-    let container = UnusedContainer::new(client, spec.parent, spec.has_outer_container);
+    // Make the guard first, so that a cancelled call leaves no node.
+    let mut guard = OwnNode::with_unknown_path(client, session, spec.node_to_delete());
+    let container = if spec.has_outer_container {
+        UnusedContainer::nested(client, spec.parent)
+    } else {
+        UnusedContainer::new(client, spec.parent)
+    };
     let creator = Creator { client, session, spec, path_prefix: &path_prefix, container };
     if spec.is_unique {
         creator.create_unique(&mut guard, on_resend).await?;

@@ -82,6 +82,11 @@ impl OwnNode {
         }
     }
 
+    /// As [`before_create`](Self::before_create), if the server may append a number to the name.
+    pub(crate) fn with_unknown_path(client: &Client, session: SessionId, to_delete: NodeToDelete) -> Self {
+        Self::before_create(client, session, String::new(), to_delete)
+    }
+
     /// Records that a claim was created. From now on its `czxid` identifies it. That is safer than
     /// the token, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
