@@ -142,8 +142,7 @@ impl Store {
             let entries = children.saturating_sub(foreign.children);
             return Ok(entries < limit);
         }
-        // If `count_children` cannot list the queue, it assumes that all `children` are entries.
-        let counts = self.count_children(children).await?;
+        let counts = self.count_or_estimate(children).await?;
         *lock_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
         Ok(counts.entries < limit)
     }

@@ -100,8 +100,8 @@ impl NameFormat {
         if self.has_uuid() { CreateMode::Container } else { CreateMode::Persistent }
     }
 
-    /// Returns whether a new entry may come before older ones.
-    pub(crate) fn is_ranked(self) -> bool {
+    /// Returns whether a priority or delay may put a new entry before older ones.
+    pub(crate) fn allows_overtaking(self) -> bool {
         match self {
             Self::NativePriority | Self::Kazoo | Self::CuratorPriority | Self::Delay => true,
             Self::Native | Self::Simple | Self::Curator | Self::Id => false,

@@ -56,7 +56,7 @@ impl Store {
                 Choice::NoList => return Ok(Search::ListAgain),
             };
             let is_overtaken = || checks_overtaking && chosen.is_overtaken();
-            match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
+            match self.take_entry_unless(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));

@@ -4,8 +4,6 @@
 //! * For a short queue, each take [reads the child list](uncached).
 //! * For a long queue, that would be too expensive. The client [caches](cached)
 //!   the child list from one take to the next.
-//!
-//! [`WaitLimit::timeout`] returns `None` if the time is up, and fails only if the driver is gone.
 
 mod cached;
 mod delete;
@@ -17,6 +15,7 @@ mod wait_limit;
 
 use std::time::Duration;
 
+use self::wait_limit::Waited;
 use super::entries::{
     item::Taken,
     store::{Store, TIMED_OUT_UNAPPLIED, in_one_session},
@@ -31,16 +30,16 @@ pub(super) use wait_limit::WaitLimit;
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The result of trying the entries of one list, without waiting for new ones.
-enum Search<W> {
+enum Search<WaitFor> {
     Taken(Taken),
     /// Other consumers were faster, or the session has ended.
     ListAgain,
-    /// The queue is empty, or no entry is due yet. `W` says what to wait for.
-    NoneDue(W),
+    /// The queue is empty, or no entry is due yet.
+    NoneDue(WaitFor),
     TimedOut,
 }
 
-impl<W> Search<W> {
+impl<WaitFor> Search<WaitFor> {
     /// Returns the next step of `try_take`, for which a timeout is an error.
     fn without_waiting(self) -> Result<NextStep, Error> {
         match self {
@@ -69,17 +68,20 @@ impl Store {
             // The optional lock lets one consumer wait at a time, so that a new item does not wake
             // them all. Dropping the guard gives the next consumer its turn.
             let _lock_guard = match &options.consumer_lock {
-                Some(lock) => match wait_limit.timeout(lock.acquire()).await? {
-                    Some(Ok(guard)) => Some(guard),
-                    Some(Err(error)) if may_skip_lock(&error) => None,
-                    Some(Err(error)) => return Err(error),
-                    None => return Ok(None),
+                Some(lock) => match wait_limit.timeout(lock.acquire()).await {
+                    Waited::Ready(Ok(guard)) => Some(guard),
+                    Waited::Ready(Err(error)) if may_skip_lock(&error) => None,
+                    Waited::Ready(Err(error)) | Waited::DriverGone(error) => return Err(error),
+                    Waited::TimedOut => return Ok(None),
                 },
                 None => None,
             };
             loop {
-                let Some(prepared) = wait_limit.timeout(self.prepare_cached_list()).await? else { return Ok(None) };
-                let has_cached_list = prepared?;
+                let has_cached_list = match wait_limit.timeout(self.prepare_cached_list()).await {
+                    Waited::Ready(prepared) => prepared?,
+                    Waited::TimedOut => return Ok(None),
+                    Waited::DriverGone(error) => return Err(error),
+                };
                 let next = if has_cached_list {
                     self.take_or_wait_cached(options, &mut wait_limit).await?
                 } else {
@@ -103,9 +105,8 @@ impl Store {
                 let next = if has_cached_list {
                     self.take_from_cached_list(options, &mut wait_limit).await?.without_waiting()?
                 } else {
-                    let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
+                    let list = in_one_session(&self.client, |session| self.children_if_exists(session, &self.path));
                     let (session, Some(names)) = wait_limit.timeout_as_error(list).await? else {
-                        // The queue's node does not exist.
                         return Ok(None);
                     };
                     self.take_from_child_list(session, names.iter(), options, &mut wait_limit)
@@ -132,11 +133,11 @@ impl Store {
             Some(until_due) => WaitLimit::after(&self.client, until_due.min(CLOCK_CHECK_INTERVAL)),
             None => WaitLimit::unlimited(),
         };
-        match caller_limit.timeout(due_limit.timeout(changed)).await? {
+        match caller_limit.timeout(due_limit.timeout(changed)).await {
+            Waited::DriverGone(error) | Waited::Ready(Waited::DriverGone(error)) => Err(error),
             // The retry lists the queue again, which also detects the end of the session.
-            Some(Ok(_changed_or_due)) => Ok(NextStep::Retry),
-            Some(Err(driver_gone)) => Err(driver_gone),
-            None => Ok(NextStep::ReturnNothing),
+            Waited::Ready(_changed_or_due) => Ok(NextStep::Retry),
+            Waited::TimedOut => Ok(NextStep::ReturnNothing),
         }
     }
 }

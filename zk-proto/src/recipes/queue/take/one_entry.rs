@@ -13,7 +13,10 @@
 
 use std::{pin::pin, sync::Arc};
 
-use super::{delete::DeleteOutcome, wait_limit::WaitLimit};
+use super::{
+    delete::DeleteOutcome,
+    wait_limit::{WaitLimit, Waited},
+};
 use crate::{
     SessionId,
     client::Error,
@@ -52,7 +55,7 @@ impl Store {
     /// Server errors, and a
     /// [`SessionOver`](crate::recipes::support::session::ErrorClass::SessionOver) error if
     /// `session` ended before the entry was touched.
-    pub(super) async fn take_entry(
+    pub(super) async fn take_entry_unless(
         &self,
         session: SessionId,
         name: &str,
@@ -64,7 +67,11 @@ impl Store {
             // may get this name. So every attempt reads the entry, and deletes it right afterwards
             // in the same session.
             let reads = join(self.acl_for_put_back(session, name), self.read_entry(session, name));
-            let Some((acl, read)) = wait_limit.timeout(reads).await? else { return Ok(TakeOutcome::TimedOut) };
+            let (acl, read) = match wait_limit.timeout(reads).await {
+                Waited::Ready(replies) => replies,
+                Waited::TimedOut => return Ok(TakeOutcome::TimedOut),
+                Waited::DriverGone(error) => return Err(error),
+            };
             let Some(item) = read? else { return Ok(TakeOutcome::Gone) };
             if is_overtaken() {
                 return Ok(TakeOutcome::Overtaken);
@@ -75,9 +82,10 @@ impl Store {
                 DeleteOutcome::Done => return Ok(TakeOutcome::Taken(item)),
                 DeleteOutcome::Gone => return Ok(TakeOutcome::Gone),
                 DeleteOutcome::Retry => {}
-                DeleteOutcome::Throttled => match wait_limit.timeout(throttling_backoff(&self.client)).await? {
-                    Some(backed_off) => backed_off?,
-                    None => return Ok(TakeOutcome::TimedOut),
+                DeleteOutcome::Throttled => match wait_limit.timeout(throttling_backoff(&self.client)).await {
+                    Waited::Ready(backed_off) => backed_off?,
+                    Waited::TimedOut => return Ok(TakeOutcome::TimedOut),
+                    Waited::DriverGone(error) => return Err(error),
                 },
                 DeleteOutcome::Unknown => return Ok(TakeOutcome::Unknown(item)),
             }
@@ -98,13 +106,12 @@ impl Store {
         // Only an `exact` queue has this path.
         let Some(receipts_path) = &self.receipts_path else {
             return match limit.timeout(self.delete_without_receipt(session, item)).await {
-                Ok(Some(deleted)) => deleted,
-                // The time is up, or the driver is gone.
-                Ok(None) | Err(_) => Ok(DeleteOutcome::Unknown),
+                Waited::Ready(deleted) => deleted,
+                Waited::TimedOut | Waited::DriverGone(_) => Ok(DeleteOutcome::Unknown),
             };
         };
         let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts_path));
-        if let Ok(Some(deleted)) = limit.timeout(&mut deleting).await {
+        if let Waited::Ready(deleted) = limit.timeout(&mut deleting).await {
             return deleted;
         }
         // The time is up, but the server may have deleted the entry already. Dropping `deleting`

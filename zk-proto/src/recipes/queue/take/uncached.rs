@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{NextStep, Search, Store, TakeOptions, Taken, WaitLimit, one_entry::TakeOutcome};
+use super::{NextStep, Search, Store, TakeOptions, Taken, WaitLimit, Waited, one_entry::TakeOutcome};
 use crate::{
     SessionId,
     client::Error,
@@ -29,9 +29,10 @@ impl Store {
         limit: &mut WaitLimit,
     ) -> Result<NextStep, Error> {
         let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
-        let (session, WatchedChildren { names, mut watcher }) = match limit.timeout(list).await? {
-            Some(listed_in_time) => listed_in_time?,
-            None => return Ok(NextStep::ReturnNothing),
+        let (session, WatchedChildren { names, mut watcher }) = match limit.timeout(list).await {
+            Waited::Ready(listed) => listed?,
+            Waited::TimedOut => return Ok(NextStep::ReturnNothing),
+            Waited::DriverGone(error) => return Err(error),
         };
         let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {
             Search::Taken(taken) => return Ok(NextStep::Return(taken)),
@@ -62,10 +63,8 @@ impl Store {
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         // Start at a random entry near the head, so that consumers collide less often.
         for entry in with_random_start(&self.client, &entries[..due_count], options.head_candidates) {
-            // `take_entry` asks this whether a more urgent entry has arrived, and if so returns
-            // `Overtaken`. Only a cached list can learn of that during a take.
-            let is_overtaken = || false;
-            match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
+            let is_overtaken = || false; // Only a cached list can tell.
+            match self.take_entry_unless(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 // This consumer may have deleted the entry, so skipping it could lose the item.
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
@@ -82,8 +81,7 @@ impl Store {
     /// Another consumer has taken a listed entry, so the list is stale. Returns whether to list
     /// again, instead of trying the next entry.
     fn should_replace_stale_list(&self, session: SessionId) -> bool {
-        // With priorities or delays, an entry that was put since the listing may come first.
-        if self.name_format.is_ranked() {
+        if self.name_format.allows_overtaking() {
             return true;
         }
         // In a long queue, this consumer could fall behind, because each entry that is gone costs

@@ -15,6 +15,13 @@ use crate::{
 /// How long a caller waits: without a limit, or until a timer fires.
 pub(in crate::recipes::queue) struct WaitLimit(Option<Sleep>);
 
+pub(super) enum Waited<T> {
+    Ready(T),
+    TimedOut,
+    /// The client's driver is gone, so no timer fires any more.
+    DriverGone(Error),
+}
+
 impl WaitLimit {
     pub(in crate::recipes::queue) fn unlimited() -> Self {
         Self(None)
@@ -29,16 +36,15 @@ impl WaitLimit {
         Self(client.request_timeout().map(|limit| client.sleep(limit)))
     }
 
-    /// Waits for a future. Returns `None` when the time is up first.
-    ///
-    /// # Errors
-    ///
-    /// When the client's driver is gone, so no timer fires any more.
-    pub(super) async fn timeout<F: Future>(&mut self, future: F) -> Result<Option<F::Output>, Error> {
+    /// Waits for a future until the time is up.
+    pub(super) async fn timeout<F: Future>(&mut self, future: F) -> Waited<F::Output> {
         let mut future = pin!(future);
         poll_fn(|cx| match (future.as_mut().poll(cx), &mut self.0) {
-            (Poll::Ready(output), _) => Poll::Ready(Ok(Some(output))),
-            (Poll::Pending, Some(sleep)) => Pin::new(sleep).poll(cx).map(|slept| slept.map(|()| None)),
+            (Poll::Ready(output), _) => Poll::Ready(Waited::Ready(output)),
+            (Poll::Pending, Some(sleep)) => Pin::new(sleep).poll(cx).map(|slept| match slept {
+                Ok(()) => Waited::TimedOut,
+                Err(error) => Waited::DriverGone(error),
+            }),
             (Poll::Pending, None) => Poll::Pending,
         })
         .await
@@ -50,6 +56,10 @@ impl WaitLimit {
         &mut self,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        self.timeout(future).await?.unwrap_or(Err(TIMED_OUT_UNAPPLIED))
+        match self.timeout(future).await {
+            Waited::Ready(result) => result,
+            Waited::TimedOut => Err(TIMED_OUT_UNAPPLIED),
+            Waited::DriverGone(error) => Err(error),
+        }
     }
 }

@@ -64,8 +64,7 @@ impl WorkQueue {
             }
         }
         let (session, children) =
-            in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
-        // `children` is `None` if the queue's node is missing.
+            in_one_session(&store.client, |session| store.children_if_exists(session, &store.path)).await?;
         let entries = store.name_format.parse_sorted(children.iter().flat_map(Children::iter));
         // Only a long list is worth caching, so record the length for the next call.
         store.list_cache.set_listed_length(entries.len(), store.cache_list_above);
