@@ -72,7 +72,7 @@ fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> 
     let scale = if let Mode::Scale(scale) = mode { scale } else { 1.0 };
     for (key, Measured { costs, harm }) in measure_all(&programs, scale) {
         problems.extend(harm.map(|harm| format!("{key}: harm: {harm}")));
-        table.rows.insert(key, costs);
+        table.rows.insert(key, costs.cells());
     }
 
     match mode {

@@ -43,5 +43,5 @@ fn first_regression(program: Program, condition: Condition, stored: &Table) -> O
     let scale = 1.0;
     let key = Key { program: program.name.into(), condition };
     let costs = measure(program, condition, scale).costs;
-    Table { rows: [(key, costs)].into() }.regressions(stored).into_iter().next()
+    Table { rows: [(key, costs.cells())].into() }.regressions(stored).into_iter().next()
 }

@@ -25,9 +25,6 @@ use crate::{conditions::Condition, programs::Program, table::Costs};
 /// The limit is twice what the client's flow control aims at.
 const MAX_BUFFERED_REPLY_BYTES: usize = 16 << 20;
 
-/// The row of a run that violated an invariant of the simulator: only the `harm` column is set.
-const ONLY_HARM: Costs = [1, 0, 0, 0, 0, 0, 0, 0, 0];
-
 /// Each measurement starts at a multiple of this time. Under `Condition::Disk`, it equals ten
 /// commit intervals of 600 ms. So a measurement starts at the same point between two commits,
 /// however long the setup has taken.
@@ -69,7 +66,10 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
         let result = (program.run)(&run).await;
         run.finish(result)
     });
-    measured.unwrap_or_else(|violation| Measured { costs: ONLY_HARM, harm: Some(violation.to_string()) })
+    measured.unwrap_or_else(|violation| Measured {
+        costs: Costs { harm: 1, ..Costs::default() },
+        harm: Some(violation.to_string()),
+    })
 }
 
 /// Gives a program its clients and its clock, and records its costs.
@@ -225,18 +225,17 @@ impl Run {
         // `held_bytes` is the most that the server has buffered for one connection at any time.
         let result =
             result.and(ensure(traffic.held_bytes <= MAX_BUFFERED_REPLY_BYTES, "replies pile up in the server"));
-        // In the order of `table::COLUMNS`.
-        let costs = [
-            usize::from(result.is_err()),
-            self.tally.failed_calls.get(),
-            self.tally.missing_writes.get(),
-            self.tally.longest_wait.get().as_millis() as usize,
-            traffic.requests,
-            traffic.writes,
-            self.watch_event_count() - self.tally.setup_events.get(),
-            traffic.bytes / 1_000,
-            traffic.held_bytes / 1_000,
-        ];
+        let costs = Costs {
+            harm: usize::from(result.is_err()),
+            failed_calls: self.tally.failed_calls.get(),
+            missing_writes: self.tally.missing_writes.get(),
+            longest_wait_ms: self.tally.longest_wait.get().as_millis() as usize,
+            requests: traffic.requests,
+            writes: traffic.writes,
+            watch_events: self.watch_event_count() - self.tally.setup_events.get(),
+            traffic_kb: traffic.bytes / 1_000,
+            peak_buffered_kb: traffic.held_bytes / 1_000,
+        };
         Measured { costs, harm: result.err().map(|harm| harm.to_string()) }
     }
 }

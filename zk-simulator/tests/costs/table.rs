@@ -11,23 +11,53 @@ use crate::conditions::{CONDITIONS, Condition};
 /// The name of each column, and its slack: a cell may exceed the stored value by 25% plus the
 /// slack.
 const COLUMNS: [(&str, usize); 9] = [
-    // 1 after a serious failure, such as a lost lock, a wrong result or a hang.
     ("harm", 0),
-    // Calls that failed, or whose outcome is unknown.
     ("failed", 2),
-    // Writes that the server never applied.
     ("missing", 2),
     ("wait_ms", 50),
     ("requests", 20),
     ("writes", 10),
     ("events", 20),
     ("kB", 20),
-    // The peak of what the server had sent on one connection, and the client had not yet received.
     ("held_kB", 200),
 ];
 
 /// The cells of a row, in the order of [`COLUMNS`].
-pub(crate) type Costs = [usize; COLUMNS.len()];
+pub(crate) type Cells = [usize; COLUMNS.len()];
+
+/// What one run has cost.
+#[derive(Default)]
+pub(crate) struct Costs {
+    /// 1 after a serious failure, such as a lost lock, a wrong result or a hang.
+    pub(crate) harm: usize,
+    /// Calls that failed, or whose outcome is unknown.
+    pub(crate) failed_calls: usize,
+    /// Writes that the server never applied.
+    pub(crate) missing_writes: usize,
+    pub(crate) longest_wait_ms: usize,
+    pub(crate) requests: usize,
+    pub(crate) writes: usize,
+    pub(crate) watch_events: usize,
+    pub(crate) traffic_kb: usize,
+    /// The most that the server had sent on one connection, and the client had not yet received.
+    pub(crate) peak_buffered_kb: usize,
+}
+
+impl Costs {
+    pub(crate) fn cells(&self) -> Cells {
+        [
+            self.harm,
+            self.failed_calls,
+            self.missing_writes,
+            self.longest_wait_ms,
+            self.requests,
+            self.writes,
+            self.watch_events,
+            self.traffic_kb,
+            self.peak_buffered_kb,
+        ]
+    }
+}
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
@@ -43,7 +73,7 @@ impl fmt::Display for Key {
 
 #[derive(Default)]
 pub(crate) struct Table {
-    pub(crate) rows: BTreeMap<Key, Costs>,
+    pub(crate) rows: BTreeMap<Key, Cells>,
 }
 
 impl Table {
@@ -90,7 +120,7 @@ impl FromStr for Table {
     }
 }
 
-fn parse_row(line: &str) -> Option<(Key, Costs)> {
+fn parse_row(line: &str) -> Option<(Key, Cells)> {
     let mut words = line.split_whitespace();
     let program = words.next()?.into();
     let name = words.next()?;

@@ -51,13 +51,13 @@ impl Collector {
         self.address
     }
 
-    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+    pub(crate) fn lock_history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a command to all client processes.
     pub(crate) fn send_command(&self, command: &str) {
-        for control in self.processes().iter_mut().filter_map(|state| state.control.as_mut()) {
+        for control in self.lock_processes().iter_mut().filter_map(|state| state.control.as_mut()) {
             // A client process that was killed gets no command.
             _ = control.write_all(format!("{command}\n").as_bytes());
         }
@@ -76,7 +76,7 @@ impl Collector {
     /// Waits until each client process has finished this many phases. Returns those that have not.
     pub(crate) fn wait_phase_done(&self, phases: usize, timeout: Duration) -> Vec<usize> {
         self.wait(timeout, |processes| processes.iter().all(|state| state.phases_done >= phases));
-        let processes = self.processes();
+        let processes = self.lock_processes();
         processes
             .iter()
             .enumerate()
@@ -86,7 +86,7 @@ impl Collector {
     }
 
     fn wait(&self, timeout: Duration, is_met: impl Fn(&[ProcessState]) -> bool) -> bool {
-        let waited = self.changed.wait_timeout_while(self.processes(), timeout, |processes| !is_met(processes));
+        let waited = self.changed.wait_timeout_while(self.lock_processes(), timeout, |processes| !is_met(processes));
         is_met(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
@@ -100,12 +100,12 @@ impl Collector {
         for record in lines.map_while(|line| serde_json::from_str(&line).ok()) {
             match record {
                 Record::Began(op) => {
-                    self.history().ops.insert(op.id, op);
+                    self.lock_history().ops.insert(op.id, op);
                 }
                 Record::Ended(id, at, outcome) => {
-                    self.history().ops.entry(id).and_modify(|op| op.end = Some((at, outcome)));
+                    self.lock_history().ops.entry(id).and_modify(|op| op.end = Some((at, outcome)));
                 }
-                Record::Observation(observation) => self.history().observations.push(observation),
+                Record::Observation(observation) => self.lock_history().observations.push(observation),
                 Record::PhaseDone => self.update_process(process, |state| state.phases_done += 1),
             }
         }
@@ -114,11 +114,11 @@ impl Collector {
     }
 
     fn update_process(&self, process: usize, change: impl FnOnce(&mut ProcessState)) {
-        change(&mut self.processes()[process]);
+        change(&mut self.lock_processes()[process]);
         self.changed.notify_all();
     }
 
-    fn processes(&self) -> MutexGuard<'_, Vec<ProcessState>> {
+    fn lock_processes(&self) -> MutexGuard<'_, Vec<ProcessState>> {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

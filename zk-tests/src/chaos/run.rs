@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::sync::{MutexGuard, mpsc};
+use std::sync::mpsc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
@@ -51,17 +51,16 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
 
     // Check the history even if `outcome` is an error, because a violation may have caused it.
-    let mut history: MutexGuard<'_, History> = testbed.collector.history();
+    let mut history = testbed.collector.lock_history();
     // Some faults can leave a deposed leader that still answers, with stale data. That is not a
     // client bug, so the checkers need to know when it was possible.
     history.old_leader_periods = schedule.old_leader_periods();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
-    // `comparisons` says for each guarantee how many comparisons its checker has made.
-    let (found, comparisons) = check(&history);
+    let (found, comparison_counts) = check(&history);
     violations.extend(found);
     violations.sort();
     violations.dedup();
-    print_checks_and_violations(&comparisons, &violations);
+    print_checks_and_violations(&comparison_counts, &violations);
     let faults = schedule.periods();
     println!(
         "seed {}: {} operations, {} faults, {} violations",
@@ -81,12 +80,12 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
         return Ok(false);
     }
     outcome?;
-    ensure_conclusive(&comparisons)?;
+    ensure_conclusive(&comparison_counts)?;
     Ok(true)
 }
 
-fn print_checks_and_violations(comparisons: &[(&str, usize)], violations: &[Violation]) {
-    for (guarantee, compared) in comparisons {
+fn print_checks_and_violations(comparison_counts: &[(&str, usize)], violations: &[Violation]) {
+    for (guarantee, compared) in comparison_counts {
         println!("{compared:>9} checks that {guarantee}");
     }
     for of_guarantee in violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
@@ -95,8 +94,8 @@ fn print_checks_and_violations(comparisons: &[(&str, usize)], violations: &[Viol
 }
 
 /// Fails if a checker had nothing to compare, and so could not have found a violation.
-fn ensure_conclusive(comparisons: &[(&str, usize)]) -> io::Result<()> {
-    for &(guarantee, compared) in comparisons {
+fn ensure_conclusive(comparison_counts: &[(&str, usize)]) -> io::Result<()> {
+    for &(guarantee, compared) in comparison_counts {
         // During a leader change, even a read after a `sync` may be stale, so the checker skips it.
         // Leader changes may take up the whole run, so the guarantee that mentions `sync` is
         // allowed to have no comparisons.
@@ -225,7 +224,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
         violations.push(Violation::new("liveness", format!("the process on {adapter} does not end"), []));
     }
     final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + expiry_timeout)?;
-    let mut history: MutexGuard<'_, History> = testbed.collector.history();
+    let mut history = testbed.collector.lock_history();
     history.final_state = Some(final_state);
     Ok(())
 }
@@ -241,7 +240,7 @@ fn run_final_phases(testbed: &Testbed, violations: &mut Vec<Violation>) {
                 "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
                 testbed.processes[process].adapter.name()
             );
-            let history = testbed.collector.history();
+            let history = testbed.collector.lock_history();
             violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(MAX_LISTED_OPS)));
         }
     }

@@ -293,16 +293,15 @@ impl Report<'_> {
 /// Advises a test to wait longer, because it failed before its client had recovered from a fault.
 /// The program under test may be correct.
 ///
-/// All times count from the start of the run: when the fault `ends`, when the client should have
-/// `recovered`, and `now`, when the test failed.
-fn advise_waiting(LastingFault { fault, ends, recovered }: LastingFault, now: Duration) -> String {
+/// All times count from the start of the run. The test failed at `now`.
+fn advise_waiting(LastingFault { fault, ends, recovered_by }: LastingFault, now: Duration) -> String {
     let state = if now < ends {
         format!("while the fault still lasted, for up to {} s more", seconds(ends - now))
     } else {
         format!("only {} s after the fault had ended, so its client may not have recovered", seconds(now - ends))
     };
     // Rounded up to whole seconds.
-    let wait = (recovered - now).as_secs() + 1;
+    let wait = (recovered_by - now).as_secs() + 1;
     format!(
         "the test failed at {} s, {state}\n\
          if it only gave up or checked too early: add {wait} s to its timeout, or tokio::time::sleep(Duration::from_secs({wait}))\n\

@@ -83,8 +83,7 @@ impl Run {
             client_processes: recording.processes(),
             clientless_process: recording.clientless_process(),
             cause: recording.cause().cloned(),
-            // `recovered` is the time by which the client should have reconnected and caught up.
-            unrecovered_fault: recording.lasting_fault().filter(|lasting| elapsed < lasting.recovered),
+            unrecovered_fault: recording.lasting_fault().filter(|lasting| elapsed < lasting.recovered_by),
             elapsed,
         }
     }

@@ -82,7 +82,7 @@ pub(super) struct LastingFault {
     pub(super) fault: Fault,
     pub(super) ends: Duration,
     /// When the affected client should have reconnected and caught up.
-    pub(super) recovered: Duration,
+    pub(super) recovered_by: Duration,
 }
 
 /// An index into `Log::steps`.
@@ -252,7 +252,7 @@ impl Recording {
     /// to reconnect and catch up.
     pub(super) fn add_lasting_fault(&self, fault: Fault, duration: Duration, recovery: Duration) {
         let ends = self.elapsed() + duration;
-        self.log().lasting_faults.push(LastingFault { fault, ends, recovered: ends + recovery });
+        self.log().lasting_faults.push(LastingFault { fault, ends, recovered_by: ends + recovery });
     }
 
     /// Returns the fault that ends last.

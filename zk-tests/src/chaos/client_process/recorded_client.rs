@@ -113,7 +113,29 @@ impl RecordedClient {
 
     /// Runs `work`, and records its start and its end. For the history, `call` describes the
     /// operation, and `to_outcome` a successful result.
-    pub(super) async fn run_recorded<T>(
+    pub(super) fn run_recorded<T>(
+        &self,
+        id: OpId,
+        session: SessionId,
+        call: Call,
+        work: impl Future<Output = Result<T, Error>>,
+        to_outcome: impl FnOnce(&T) -> Outcome,
+    ) -> impl Future<Output = Result<T, Error>> {
+        self.record_start_and_end(id, Some(session), call, work, to_outcome)
+    }
+
+    /// Like [`Self::run_recorded`], for a recipe call that is not bound to one session.
+    pub(super) fn run_recorded_without_session<T>(
+        &self,
+        id: OpId,
+        call: Call,
+        work: impl Future<Output = Result<T, Error>>,
+        to_outcome: impl FnOnce(&T) -> Outcome,
+    ) -> impl Future<Output = Result<T, Error>> {
+        self.record_start_and_end(id, None, call, work, to_outcome)
+    }
+
+    async fn record_start_and_end<T>(
         &self,
         id: OpId,
         session: Option<SessionId>,
@@ -169,14 +191,14 @@ impl RecordedClient {
         let to_outcome = |(path, stat): &(String, Stat)| {
             Outcome::Done(Returned::Created { path: path.clone(), czxid: stat.czxid.0 })
         };
-        Ok(self.run_recorded(id, Some(session), call, create.into_future(), to_outcome).await?.0)
+        Ok(self.run_recorded(id, session, call, create.into_future(), to_outcome).await?.0)
     }
 
     pub(super) async fn delete(&self, session: SessionId, path: &str) {
         let id = self.next_op_id();
         let delete = self.zk.delete(path).in_session(session).timeout(REQUEST_TIMEOUT).into_future();
         let call = Call::Delete { path: path.to_owned() };
-        _ = self.run_recorded(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
+        _ = self.run_recorded(id, session, call, delete, |()| Outcome::Done(Returned::Nothing)).await;
     }
 
     /// Overwrites a node. The operation's id is the data.
@@ -187,7 +209,7 @@ impl RecordedClient {
         if let Some(version) = expected {
             request = request.version(version);
         }
-        self.run_recorded(id, Some(session), Call::Set(vec![set]), request.into_future(), |stat| {
+        self.run_recorded(id, session, Call::Set(vec![set]), request.into_future(), |stat| {
             Outcome::nodes([NodeRevision::new(stat, id)])
         })
         .await
@@ -212,7 +234,7 @@ impl RecordedClient {
             Ok(NodeRevision::new(&stat, writer_of(&data)))
         };
         let call = Call::Get { path: path.to_owned(), sync };
-        self.run_recorded(id, Some(session), call, work, |revision| Outcome::nodes([*revision])).await
+        self.run_recorded(id, session, call, work, |revision| Outcome::nodes([*revision])).await
     }
 
     /// Reads a node, but drops the request if it takes longer than `limit`. The client must then
@@ -232,7 +254,7 @@ impl RecordedClient {
             // The history records a cancelled read as `Refused` too.
             None => Outcome::Refused("given up".to_owned()),
         };
-        _ = self.run_recorded(id, Some(session), call, work, to_outcome).await;
+        _ = self.run_recorded(id, session, call, work, to_outcome).await;
     }
 
     pub(super) fn record_observation(&self, observation: Observation) {

@@ -84,8 +84,7 @@ impl Tap {
         match fault {
             Fault::Paused => self.peer.lifecycle.pause(timeout * PAUSE_IN_TIMEOUTS),
             Fault::Throttled => {
-                // `pending` is the request that the server is about to receive.
-                if let Some(request) = self.pending {
+                if let Some(request) = self.current_request {
                     server.throttle_request(request.op);
                 }
             }

@@ -79,7 +79,7 @@ pub(super) struct Tap {
     /// `None` until the server has answered the connect request.
     granted: Option<GrantedSession>,
     /// The request whose reply comes next. The server answers each before it gets another.
-    pending: Option<PendingRequest>,
+    current_request: Option<PendingRequest>,
     /// A request that `Fault::Slow` holds back, and when the server gets it.
     slow_request: Option<(Instant, BytesMut)>,
     /// The last requests, without their xids.
@@ -104,7 +104,7 @@ impl Tap {
             requested_session: None,
             requested_timeout_ms: 0,
             granted: None,
-            pending: None,
+            current_request: None,
             slow_request: None,
             recent_requests: VecDeque::new(),
             partial_server_frame: BytesMut::new(),
@@ -150,11 +150,11 @@ impl Tap {
     /// Passes the held-back request to the server if it is due. Returns whether it was.
     fn release_slow_request(&mut self, server: &mut Server, now: Instant) -> bool {
         let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) else { return false };
-        if let Some(request) = self.pending {
+        if let Some(request) = self.current_request {
             // A failure report lists a delayed request twice: when it is sent, and when it arrives.
             // Attach the reply to the second entry.
             let arrival_step = self.recording.record_arrival(request.step);
-            self.pending = arrival_step.map(|step| PendingRequest { step, ..request });
+            self.current_request = arrival_step.map(|step| PendingRequest { step, ..request });
         }
         server.handle_input(self.id, &mut frame, now);
         true
@@ -249,12 +249,11 @@ impl Tap {
         // time to recover. Record them as pings, which do not get the faults of requests.
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let context = self.request_context(server, op, is_repeated);
-        // Only the reply to `pending` is recorded. It stays `None` for a ping, and for a request
-        // that the recording skips.
-        self.pending = None;
+        // No reply is recorded for a ping, or for a request that the recording skips.
+        self.current_request = None;
         let recorded = self.recording.record_request(self.peer.number, context, op, body)?;
         if op != OpCode::Ping {
-            self.pending = Some(PendingRequest { xid, op, step: recorded.step });
+            self.current_request = Some(PendingRequest { xid, op, step: recorded.step });
         }
         recorded.fault
     }
@@ -286,7 +285,7 @@ impl Tap {
                 return self.recording.record_event(self.peer.number, self.client_context(server), Decoder::new(frame));
             }
         }
-        let PendingRequest { op, step, .. } = self.pending.take_if(|request| request.xid == xid)?;
+        let PendingRequest { op, step, .. } = self.current_request.take_if(|request| request.xid == xid)?;
         self.recording.record_reply(step, op, Decoder::new(frame), self.is_cut);
         None
     }

@@ -1,7 +1,7 @@
 //! A task that contends for locks, and writes to the node that each lock guards.
 //!
 //! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
-//! checked after the run. Acquires and releases are recorded without a session (`None`).
+//! checked after the run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rn
         };
         let limit = rng.millis(1_000, 10_000);
         let call = Call::Acquire { lock: path.to_owned() };
-        let acquired = client.run_recorded(id, None, call, lock.acquire_timeout(limit), to_outcome).await;
+        let acquired = client.run_recorded_without_session(id, call, lock.acquire_timeout(limit), to_outcome).await;
         match acquired {
             Ok(Some(guard)) => hold(&client, path, guarded, guard, &mut rng).await,
             Ok(None) => {}
@@ -75,7 +75,8 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
             // A guard also reports a loss as a precaution, when its session may have expired. If
             // the session has survived, the lock node can still exist, and the write may succeed.
             let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
-            write(client, guarded, &guard, is_certainly_lost).await;
+            let expected = if is_certainly_lost { Expected::Failure } else { Expected::AnyOutcome };
+            write(client, guarded, &guard, expected).await;
         }
     }
     release_or_drop(client, path, guard, rng).await;
@@ -101,8 +102,7 @@ async fn write_while_held(
                 until,
             });
         }
-        let is_certainly_lost = false;
-        write(client, guarded, guard, is_certainly_lost).await;
+        write(client, guarded, guard, Expected::AnyOutcome).await;
         let pause = rng.millis(5, 250);
         if let Ok(lost) = client.zk.timeout(pause, guard.lost()).await {
             client.record_observation(Observation::LockLost { token, at: now() });
@@ -131,18 +131,25 @@ async fn release_or_drop(client: &RecordedClient, path: &str, guard: LockGuard, 
         }
         client.zk.timeout(Duration::from_secs(60), guard.release()).await?
     };
-    _ = client.run_recorded(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
+    _ = client.run_recorded_without_session(id, call, release, |()| Outcome::Done(Returned::Nothing)).await;
 }
 
-/// Writes to the guarded node in the lock's transaction. With `is_certainly_lost`, the history
-/// checker requires the write to fail.
-async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, is_certainly_lost: bool) {
+/// What the history checker requires of a guarded write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    AnyOutcome,
+    Failure,
+}
+
+/// Writes to the guarded node in the lock's transaction.
+async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, expected: Expected) {
     let (id, data) = client.next_op_id_and_data();
-    let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost: is_certainly_lost };
+    let lost = expected == Expected::Failure;
+    let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost };
     let transaction = guard.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
     let to_outcome = |results: &Vec<OpResult>| match results.last() {
         Some(OpResult::DataSet(stat)) => Outcome::nodes([NodeRevision::new(stat, id)]),
         other => Outcome::Unknown(format!("{other:?}")),
     };
-    _ = client.run_recorded(id, Some(guard.session()), call, transaction.into_future(), to_outcome).await;
+    _ = client.run_recorded(id, guard.session(), call, transaction.into_future(), to_outcome).await;
 }

@@ -48,7 +48,7 @@ pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
             Ok(names.iter().map(|name| name.to_string()).collect())
         };
         let to_outcome = |names: &BTreeSet<String>| Outcome::Done(Returned::Names(names.clone()));
-        _ = client.run_recorded(id, Some(session), call, work, to_outcome).await;
+        _ = client.run_recorded(id, session, call, work, to_outcome).await;
         client.pause(rng.millis(1_000, 4_000)).await;
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! An item's data is the id of the operation that put it, which `writer_of` parses.
 //!
-//! `run_recorded` runs a call, and adds it to the history that is checked after the run. Queue
-//! calls are recorded without a session (`None`).
+//! Each call is recorded in the history that is checked after the run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,10 +39,10 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
         };
         if rng.once_in(2) {
             let call = Call::Put { queue: QUEUE.to_owned() };
-            _ = client.run_recorded(id, None, call, fifo.put(data.as_bytes()), to_outcome).await;
+            _ = client.run_recorded_without_session(id, call, fifo.put(data.as_bytes()), to_outcome).await;
         } else {
             let call = Call::Put { queue: WORK_QUEUE.to_owned() };
-            _ = client.run_recorded(id, None, call, work.put(data.as_bytes()), to_outcome).await;
+            _ = client.run_recorded_without_session(id, call, work.put(data.as_bytes()), to_outcome).await;
         }
         client.pause(rng.millis(100, 900)).await;
     }
@@ -63,7 +62,7 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
             None => Outcome::Refused("nothing there".to_owned()),
         };
         let call = Call::Take { queue: QUEUE.to_owned() };
-        let taken = client.run_recorded(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
+        let taken = client.run_recorded_without_session(id, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         if should_stop(&client, taken.map(|taken| taken.is_some())) {
             return;
         }
@@ -83,7 +82,7 @@ pub(super) async fn take_work(client: Arc<RecordedClient>, mut rng: Rng) {
             None => Outcome::Refused("nothing there".to_owned()),
         };
         let call = Call::Take { queue: WORK_QUEUE.to_owned() };
-        let taken = client.run_recorded(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
+        let taken = client.run_recorded_without_session(id, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         let found_item = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
         if let Ok(Some(delivery)) = taken {
             client.pause(rng.millis(1, 60)).await;
@@ -118,7 +117,7 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
         Settled::Gone => Outcome::Refused("gone".to_owned()),
         _ => Outcome::Unknown("the session ended".to_owned()),
     };
-    if let Ok(Settled::Gone) = client.run_recorded(id, None, call, delivery.ack(), to_outcome).await {
+    if let Ok(Settled::Gone) = client.run_recorded_without_session(id, call, delivery.ack(), to_outcome).await {
         client.report_violation(format!("item {item} was deleted while this client held its claim"));
     }
 }

@@ -85,7 +85,7 @@ async fn set_two(client: &RecordedClient, session: SessionId, first: &str, versi
         };
         Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
     };
-    _ = client.run_recorded(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
+    _ = client.run_recorded(id, session, Call::Set(sets), multi.into_future(), to_outcome).await;
 }
 
 pub(super) fn random_register(rng: &mut Rng) -> String {
