@@ -48,8 +48,13 @@ pub(crate) struct CounterOptions {
 
 impl CounterOptions {
     /// Returns the lagging counters that `finder` has found. With `--no-counters`, returns none,
-    /// and warns of those that can cause collisions. The paths in `finder` are relative to `root`.
-    pub(crate) fn lags_to_advance(self, finder: LagFinder, root: &str) -> Vec<LaggingCounter> {
+    /// and warns of those that can cause collisions. The paths in `finder` are absolute.
+    pub(crate) fn lags_to_advance(self, finder: LagFinder) -> Vec<LaggingCounter> {
+        self.relative_lags_to_advance(finder, "/")
+    }
+
+    /// Like [`lags_to_advance`](Self::lags_to_advance), for paths that are relative to `root`.
+    pub(crate) fn relative_lags_to_advance(self, finder: LagFinder, root: &str) -> Vec<LaggingCounter> {
         let lagging = finder.finish();
         if !self.no_counters {
             return lagging;
@@ -86,7 +91,12 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Computes the counter from a `Stat` alone. `keeper_zxid` is the result of [`keeper_zxid`].
+    /// Computes the counter from a `Stat` alone. On Keeper, the result may be too high.
+    pub(crate) fn from_stat(stat: &Stat) -> Self {
+        Self::new(stat, None)
+    }
+
+    /// Computes a counter that can be corrected. `keeper_zxid` is the result of [`keeper_zxid`].
     pub(crate) fn new(stat: &Stat, keeper_zxid: Option<Zxid>) -> Self {
         Self { doubled: stat.cversion.wrapping_add(stat.num_children), keeper_zxid }
     }
@@ -267,7 +277,7 @@ mod tests {
         for (counter, num_children) in [(0, 1), (6, 3), (1 << 30, 0), (i32::MAX, 5)] {
             let cversion = i32::wrapping_mul(counter, 2).wrapping_sub(num_children);
             let stat = Stat { cversion, num_children, ..Stat::default() };
-            assert_eq!(Counter::new(&stat, None).next_number(), counter.unsigned_abs());
+            assert_eq!(Counter::from_stat(&stat).next_number(), counter.unsigned_abs());
         }
     }
 }

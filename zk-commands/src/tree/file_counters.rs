@@ -22,7 +22,7 @@
 //! An import uses [`FileCounters`] in this order:
 //!
 //! 1. [`add_node`](FileCounters::add_node) takes each node of the file.
-//! 2. [`read_baselines`](FileCounters::read_baselines) reads the counters that exist on the server.
+//! 2. [`predict_values`](FileCounters::predict_values) reads the counters that exist on the server.
 //! 3. [`plan_steps`](FileCounters::plan_steps) divides the allowed steps among the counters.
 //! 4. [`report_skipped`](FileCounters::report_skipped) tells the user which counters stay too low.
 
@@ -65,7 +65,7 @@ impl FileCounters {
 
     /// Sets each counter's [`Baseline`], its value before any steps: the counter on the server (0
     /// for a new node), plus the children that `plan` creates.
-    pub(crate) fn read_baselines(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
+    pub(crate) fn predict_values(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
         // Keep only the counters that may need steps, or that `note_ignored_names` reports.
         self.by_path.retain(|_, counter| counter.may_need_steps_or_note());
         let paths: Vec<&str> = self.by_path.keys().map(String::as_str).collect();

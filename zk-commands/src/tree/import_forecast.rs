@@ -37,12 +37,18 @@ impl<'a> ImportForecast<'a> {
         }
     }
 
-    /// Prints the warnings.
-    ///
-    /// `omitted_counters` is `Some` if the file omits the counters. It must have visited all
-    /// exported nodes, and yields the counters that would end up lower than in the source if an
-    /// import took no steps.
-    pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
+    /// Warns of counters and nodes that exceed the default limits of an import.
+    pub(crate) fn warn_of_limits(self) {
+        self.warn(None);
+    }
+
+    /// Like [`warn_of_limits`](Self::warn_of_limits), but first warns of the counters that are lost
+    /// because the file omits them. `lags` must have visited all exported nodes.
+    pub(crate) fn warn_of_lags_and_limits(self, lags: LagFinder) {
+        self.warn(Some(lags));
+    }
+
+    fn warn(mut self, omitted_counters: Option<LagFinder>) {
         // All counters share one budget of steps. Those that do not fit are skipped.
         self.counters.allot_steps(DEFAULT_STEPS);
         if let Some(omitted) = omitted_counters {

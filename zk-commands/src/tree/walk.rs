@@ -99,8 +99,7 @@ impl Content {
     pub(crate) fn into_copy(self, session: &Session, path: String) -> Node {
         // The server masks the password hashes in an ACL if the reader lacks `ADMIN`.
         let may_be_masked = self.acl.as_deref().is_some_and(|acl| may_be_masked_for(session, acl));
-        // A copy replaces the data of an existing node, so `keeps_data` is false.
-        Node { path, data: self.node.data, acl: self.acl, keeps_data: false, may_be_masked }
+        Node { path, data: self.node.data, acl: self.acl, accepts_existing_data: false, may_be_masked }
     }
 }
 

@@ -159,11 +159,7 @@ impl Mv {
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy_path))?;
         }
-        // With `--no-counters`, `lags_to_advance` returns nothing, and instead warns of nodes whose
-        // numbers may collide. It puts `path_prefix` before their paths. `lag_finder` was given
-        // absolute paths, so the prefix is just the root.
-        let path_prefix = "/";
-        for lag in self.counters.lags_to_advance(lag_finder, path_prefix) {
+        for lag in self.counters.lags_to_advance(lag_finder) {
             plan.advance_counter(&lag.path, lag.in_source);
         }
         Ok(plan)

@@ -54,6 +54,11 @@ impl<'a> WritePlan<'a> {
         self.check_all(max_counter_steps).map_err(with_nothing_changed_note)
     }
 
+    /// Like [`check`](Self::check), for a plan that advances no counters.
+    pub(crate) fn check_without_counter_steps(self) -> Result<CheckedPlan<'a>, Failure> {
+        self.check(0)
+    }
+
     fn check_all(mut self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
         // Turn the input nodes that are still buffered into writes, so that the plan is complete.
         self.plan_pending_nodes()?;

@@ -110,7 +110,7 @@ impl<'a> Move<'a> {
         verify: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let plan = &self.checked.plan;
-        self.checked.write(totals)?;
+        self.checked.write_and_count(totals)?;
         verify()?;
         // Check the whole source first, so that a change during the copy stops the move before
         // anything is deleted. Each batch is checked again below.

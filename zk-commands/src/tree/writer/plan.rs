@@ -5,7 +5,7 @@
 //! [`NodeWrite`], or fails as a conflict. Nodes wait in `pending`, so that the reads are batched.
 //!
 //! A [`Node`] is what the command wants at a path: data, and optionally an ACL. An existing node
-//! keeps its own data if `keeps_data` is set, and its own ACL if `acl` is `None`.
+//! keeps its own data if `accepts_existing_data` is set, and its own ACL if `acl` is `None`.
 //!
 //! Commands pass client paths; the plan stores server paths, which include the chroot.
 
@@ -310,7 +310,7 @@ impl<'a> WritePlan<'a> {
             }
             // Replacing data needs the node's version. If `getData` failed, get the `Stat` from
             // `getACL`, which has a small reply and accepts `ADMIN` in place of `READ`.
-            let needs_stat = !node.keeps_data && !has_stat;
+            let needs_stat = !node.accepts_existing_data && !has_stat;
             if node.acl.is_some() || needs_stat {
                 needs_get_acl.push((index, node));
             }
@@ -355,7 +355,7 @@ impl<'a> WritePlan<'a> {
         let is_planned = self.write_index_by_path.contains_key(&*node.path);
         if existing.is_some() || is_planned {
             // A node without data or an ACL to set, as from `add_parents`, is no conflict.
-            let only_has_to_exist = node.keeps_data && node.acl.is_none();
+            let only_has_to_exist = node.accepts_existing_data && node.acl.is_none();
             if only_has_to_exist {
                 return Ok(());
             }
@@ -363,7 +363,7 @@ impl<'a> WritePlan<'a> {
         }
         let acl = self.acl_to_write(&node, existing.as_ref())?;
         let has_same_data = existing.as_ref().is_some_and(|existing| existing.has_same_data);
-        let data = if node.keeps_data || has_same_data {
+        let data = if node.accepts_existing_data || has_same_data {
             Data::Unchanged
         } else if let Some(data) = node.data {
             Data::New(self.spool.put(&data)?)

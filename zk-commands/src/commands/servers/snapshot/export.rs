@@ -94,10 +94,12 @@ impl Snapshot {
         if ephemerals > 0 {
             note(format_args!("zk: {ephemerals} ephemeral nodes were left out"));
         }
-        let omits_counters = !self.counters;
-        let counter_lags = omits_counters.then(|| find_lagging_counters(report.exported));
-        // Warns of the import's limits, and also of `counter_lags` if there are any.
-        report.import_problems.warn(counter_lags);
+        if self.counters {
+            drop(report.exported);
+            report.import_problems.warn_of_limits();
+        } else {
+            report.import_problems.warn_of_lags_and_limits(find_lagging_counters(report.exported));
+        }
         // An export omits node versions and quotas, which matters only for a backup. `--no-acl`
         // without `--counters` suggests that the user wants just the data.
         let looks_like_backup = !self.no_acl || self.counters;
@@ -156,9 +158,7 @@ impl<'a> ExportReport<'a> {
 }
 
 fn counter_of(node: &Node) -> u32 {
-    // Only ClickHouse Keeper needs this argument, and these files are ZooKeeper's.
-    let keeper_zxid = None;
-    Counter::new(&node.client_stat(), keeper_zxid).next_number()
+    Counter::from_stat(&node.client_stat()).next_number()
 }
 
 /// Finds the nodes whose counter would be too low after an import. The returned `LagFinder` holds
@@ -168,9 +168,8 @@ fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
     nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
     let mut finder = LagFinder::default();
     // Assume an import into a new tree, where none of the nodes exists yet.
-    let existing_copy = None;
     for (path, node) in nodes {
-        finder.visit(path, &node.client_stat(), existing_copy);
+        finder.visit_before_copy(path, &node.client_stat());
     }
     finder
 }

@@ -12,7 +12,7 @@ use super::{MirroredTrees, quotas::assume_source_limits};
 use crate::{
     commands::trees::diff::{difference, limits},
     failure::{About, Exit, Failure, result_after_printing},
-    input::question::Answer,
+    input::question::{Answer, Confirmation},
     note::{note, warn_once},
     output::{Output, change},
     tree::{
@@ -71,7 +71,7 @@ impl MirroredTrees<'_> {
         let (changed_quotas, missing_quotas): (Vec<_>, Vec<_>) =
             comparison.quotas.iter().partition(|quota| quota.second.is_some());
         changed_quotas.into_iter().try_for_each(|quota| self.copy_quota(quota))?;
-        checked.write(&self.totals)?;
+        checked.write_and_count(&self.totals)?;
         if self.args.follow {
             // `--follow` keeps creating such temporary children, so it creates no missing quota.
             self.note_follow_limitations(missing_quotas.len());
@@ -157,7 +157,7 @@ impl MirroredTrees<'_> {
         let new_failures = failures.count() - failures_before;
         // Each `Occupied` path has added one failure too. Any further one is an unreadable node.
         comparison.has_unreadable_nodes = new_failures > comparison.blocked_by_ephemerals;
-        comparison.counter_lags = self.args.counters.lags_to_advance(lag_finder, self.target.path);
+        comparison.counter_lags = self.args.counters.relative_lags_to_advance(lag_finder, self.target.path);
         comparison.counter_lags.iter().for_each(|lag| plan.advance_counter(&in_target(&lag.path), lag.in_source));
         Ok((plan, comparison))
     }
@@ -221,24 +221,22 @@ impl MirroredTrees<'_> {
         });
         let facts = format!("the source is {source}, the target {target}: {}", comparison.describe_deletions());
         match self.ask_about_deletions(&facts)? {
-            Some(Answer::No) => Err(self.refusal("the deletions were not confirmed")),
-            // No question was asked, as in a script or with `--yes`.
-            None if self.replaces_ensemble_with_subtree() => {
+            Confirmation::Declined => Err(self.refusal("the deletions were not confirmed")),
+            Confirmation::NotAsked if self.replaces_ensemble_with_subtree() => {
                 let why = "an empty variable may have left this path (--max-deletes allows the deletions)";
                 Err(Failure::usage(facts).with_note(why).with_note(UNCHANGED).about("/"))
             }
-            Some(Answer::Yes) | None => Ok(()),
+            Confirmation::Confirmed | Confirmation::NotAsked => Ok(()),
         }
     }
 
-    /// Returns the user's answer. Asks nothing and returns `None` in a script, or with `--yes`.
-    fn ask_about_deletions(&self, facts: &str) -> Result<Option<Answer>, Failure> {
+    fn ask_about_deletions(&self, facts: &str) -> Result<Confirmation, Failure> {
         // A redirected standard error suggests a script, which a question would block. Ask anyway
         // if the target was typed as `/`, because an unset variable may have caused that.
         let seems_unattended = !io::stderr().is_terminal();
         let is_target_suspicious = self.target.path == "/";
         if seems_unattended && !is_target_suspicious {
-            return Ok(None);
+            return Ok(Confirmation::NotAsked);
         }
         let answer_on_timeout = Answer::No;
         self.prompt.confirm(facts, answer_on_timeout)
