@@ -203,11 +203,11 @@ impl Process {
         draw(&mut self.rng.borrow_mut())
     }
 
-    pub(crate) fn below(&self, n: usize) -> usize {
+    pub(crate) fn random_below(&self, n: usize) -> usize {
         self.rng(|rng| rng.below(n))
     }
 
-    pub(crate) fn between(&self, least: usize, most: usize) -> usize {
+    pub(crate) fn random_between(&self, least: usize, most: usize) -> usize {
         self.rng(|rng| rng.between(least, most))
     }
 
@@ -219,7 +219,7 @@ impl Process {
         self.rng(|rng| rng.choose(items))
     }
 
-    pub(crate) fn millis(&self, least: u64, most: u64) -> Duration {
+    pub(crate) fn random_millis(&self, least: u64, most: u64) -> Duration {
         self.rng(|rng| rng.millis(least, most))
     }
 

@@ -189,6 +189,16 @@ impl Oracle {
         found
     }
 
+    /// Returns a node's states from `zxid` on, and skips the periods in which it was absent.
+    pub(crate) fn existing_states_since(&self, path: &str, zxid: Zxid) -> impl Iterator<Item = &NodeState> {
+        self.states(path, zxid, self.last()).into_iter().flatten()
+    }
+
+    /// Returns whether a node was absent at `zxid`, or at any later time.
+    pub(crate) fn was_ever_absent_since(&self, path: &str, zxid: Zxid) -> bool {
+        self.states(path, zxid, self.last()).iter().any(Option::is_none)
+    }
+
     /// Returns the paths of all nodes that exist now.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
         let existing = self.nodes.iter().filter(|(_, states)| states.last().is_some_and(|(_, state)| state.is_some()));

@@ -32,7 +32,7 @@ workload! {
     pub struct Deletions;
     name: "deletions",
     script: Deletions,
-    counters: [
+    must_cover: [
         "deleted",
         "deleted several nodes",
         NOTHING_TO_DELETE,
@@ -95,9 +95,9 @@ impl Worker<Deletions> {
         if self.client.sync(tree).resend().await.is_err() {
             return false;
         }
-        // `checked_call` returns `None` on an error. The error also fails the run, unless the
-        // client has ended, or an injected quota or ACL at or below `tree` explains it.
-        let Some(count) = self.checked_call(&[tree], delete_recursive(&self.client, tree)).await else { return false };
+        let Some(count) = self.call_or_check_error(&[tree], delete_recursive(&self.client, tree)).await else {
+            return false;
+        };
         self.count(match count {
             0 => NOTHING_TO_DELETE,
             1 => "deleted",
@@ -114,8 +114,7 @@ impl Worker<Deletions> {
 /// many of its nodes were deleted as the call has reported (`count`). Other clients may delete
 /// more.
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
-    // `states` lists each state of the root between two zxids, with `None` for absence.
-    let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
+    let was_absent = oracle.was_ever_absent_since(tree, since);
     ensure(was_absent, Deletions::CHECK, || format!("deleting {tree} succeeded, but it was never absent"))?;
     // `ancestors` begins with the path itself, so the tree's root counts too.
     let is_in_tree = |change: &&Change| path::ancestors(&change.path).any(|above| above == tree);

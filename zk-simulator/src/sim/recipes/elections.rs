@@ -76,8 +76,7 @@ workload! {
     pub struct Elections;
     name: "elections",
     script: Participants::default(),
-    counters: [
-        // Cases that runs should reach. `count` records them.
+    must_cover: [
         "leads",
         "leads again in the same term",
         LEADS_WHILE_DISCONNECTED,
@@ -135,7 +134,7 @@ impl Script for Participants {
     const CHECK: &'static str = "election";
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
-        match process.below(6) {
+        match process.random_below(6) {
             0 => builder.on_expiry(OnExpiry::End),
             1 => builder.read_only(),
             _ => builder,
@@ -143,7 +142,7 @@ impl Script for Participants {
     }
 
     fn start(worker: Worker<Self>) {
-        for _ in 0..worker.between(1, 3) {
+        for _ in 0..worker.random_between(1, 3) {
             if worker.once_in(4) {
                 worker.spawn(worker.clone().run_observer());
             } else {
@@ -251,10 +250,10 @@ impl Worker<Participants> {
     /// Observes random elections while faults happen, and then all elections until the run ends.
     async fn run_observer(self) {
         while self.may_start_work() {
-            let observation = self.observe(self.below(ELECTIONS.len()));
+            let observation = self.observe(self.random_below(ELECTIONS.len()));
             // `now` returns what the observer currently knows about the leader.
             let mut last_seen = observation.now();
-            for _ in 0..self.between(1, 8) {
+            for _ in 0..self.random_between(1, 8) {
                 if let Ok(current) = self.timeout_up_to_ms(4_000, observation.changed(&last_seen)).await {
                     self.count_if(matches!(current, Observed::Leader(_)), "observed a leader");
                     self.count_if(matches!(current, Observed::Nobody), "observed nobody");
@@ -290,7 +289,7 @@ impl Worker<Participants> {
         self.create_empty_nodes(&ELECTIONS.map(|election| election.guarded)).await;
         while self.may_start_work() {
             let campaign = self.campaign();
-            match self.below(6) {
+            match self.random_below(6) {
                 0 => self.lead_and_cancel(&campaign).await,
                 1 | 2 => self.lead(&campaign).await,
                 _ => self.watch_leadership(&campaign).await,
@@ -309,7 +308,7 @@ impl Worker<Participants> {
     }
 
     fn campaign(&self) -> Campaign {
-        let election = self.below(ELECTIONS.len());
+        let election = self.random_below(ELECTIONS.len());
         let Election { path, layouts, .. } = ELECTIONS[election];
         let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
         // Every second client uses fast handover, so that both kinds contend with each other.
@@ -328,7 +327,7 @@ impl Worker<Participants> {
     async fn watch_leadership(&self, campaign: &Campaign) {
         let mut last_seen = campaign.candidate.leadership();
         let mut latest_term = None;
-        for _ in 0..self.between(1, 12) {
+        for _ in 0..self.random_between(1, 12) {
             if self.have_faults_ended() {
                 return;
             }
@@ -423,7 +422,7 @@ impl Worker<Participants> {
     async fn act_as_leader(&self, campaign: &Campaign, term: &Term) {
         let election = &ELECTIONS[campaign.election];
         let candidate = &campaign.candidate;
-        match self.below(14) {
+        match self.random_below(14) {
             // As an operator:
             0 => _ = self.client.delete(term.path()).await,
             1 => delete_election(&self.client, election.path).await,
@@ -449,7 +448,7 @@ impl Worker<Participants> {
     async fn write_to_random_participant(&self, candidate: &Candidate) {
         let Ok(all) = candidate.participants().await else { return };
         self.count("participants");
-        if let Some(other) = all.get(self.below(all.len())) {
+        if let Some(other) = all.get(self.random_below(all.len())) {
             _ = self.client.set_data(&other.path, b"meddled with").await;
         }
     }
@@ -457,13 +456,13 @@ impl Worker<Participants> {
     /// Calls `Candidate::lead` a few times. Each call waits for leadership, and then runs `work`
     /// until the work ends, leadership is lost, or the timeout cancels the call.
     async fn lead(&self, campaign: &Campaign) {
-        for _ in 0..self.between(1, 4) {
-            let length = self.millis(0, 3_000);
+        for _ in 0..self.random_between(1, 4) {
+            let length = self.random_millis(0, 3_000);
             let work = async |term: Term| {
                 self.act_as_leader(campaign, &term).await;
                 _ = self.sleep(length).await;
             };
-            match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
+            match self.client.timeout(self.random_millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count(LOST_DURING_WORK),
                 Ok(Err(error)) if self.has_client_ended() || self.is_expected_error(campaign, &error) => return,
@@ -479,8 +478,8 @@ impl Worker<Participants> {
     /// Cancels `lead` at any moment, even while the node is being created.
     async fn lead_and_cancel(&self, campaign: &Campaign) {
         // Drops the call after fewer than 12 polls, and returns `None` if it had not finished.
-        let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
-        let led = self.client.timeout(self.millis(1, 3_000), led).await;
+        let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.random_below(12));
+        let led = self.client.timeout(self.random_millis(1, 3_000), led).await;
         let was_cancelled = matches!(led, Ok(None));
         self.count_if(was_cancelled, LEAD_CANCELLED);
     }

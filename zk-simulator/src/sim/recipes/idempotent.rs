@@ -21,7 +21,7 @@ workload! {
     pub struct IdempotentWrites;
     name: "idempotent",
     script: IdempotentWrites,
-    counters: ["created", "set", "set with a version", "deleted", "succeeded across a reconnect", "failed"],
+    must_cover: ["created", "set", "set with a version", "deleted", "succeeded across a reconnect", "failed"],
 }
 
 impl Script for IdempotentWrites {
@@ -30,7 +30,7 @@ impl Script for IdempotentWrites {
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
-        for task in 0..worker.between(1, 3) {
+        for task in 0..worker.random_between(1, 3) {
             worker.spawn(worker.clone().write_nodes(task));
         }
     }
@@ -61,7 +61,7 @@ impl Worker<IdempotentWrites> {
         // `None` while the node does not exist.
         let mut stat: Option<Stat> = None;
         while self.may_start_work() {
-            let step = match (stat, self.below(3)) {
+            let step = match (stat, self.random_below(3)) {
                 (None, _) => Step::Create,
                 (Some(_), 0) => Step::Set,
                 (Some(stat), 1) => Step::SetWithVersion(stat.version),

@@ -15,11 +15,11 @@
 //! * `numbers`: the write also creates a marker node, so create that node first to make it fail;
 //! * `queues`: resend the write. Each copy creates the same receipt node, so only one succeeds.
 
-/// Defines a workload, each run of which begins with a new [`Script`](script::Script). `counters`
+/// Defines a workload, each run of which begins with a new [`Script`](script::Script). `must_cover`
 /// lists the events that the script must [count](super::Process::count) at least once over many
 /// seeds, which shows that it reaches those cases.
 macro_rules! workload {
-    ($(#[$doc:meta])* pub struct $type:ident; name: $name:literal, script: $script:expr, counters: $counters:expr,) => {
+    ($(#[$doc:meta])* pub struct $type:ident; name: $name:literal, script: $script:expr, must_cover: $counters:expr,) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default)]
         pub struct $type;

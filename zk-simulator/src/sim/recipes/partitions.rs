@@ -141,11 +141,11 @@ impl Script for PartitionScript {
     const CHECK: &'static str = "partitions";
 
     fn start(worker: Worker<Self>) {
-        let set_index = worker.below(worker.shared.partition_set_count);
+        let set_index = worker.random_below(worker.shared.partition_set_count);
         let partitioner = Partitioner::new(&worker.client, PATH, PARTITION_SETS[set_index]).expect("the path is valid");
-        let rebalance_delay = worker.millis(0, 1_500);
+        let rebalance_delay = worker.random_millis(0, 1_500);
         let partitioner = partitioner.settle(rebalance_delay);
-        for task in 0..worker.between(1, 2) {
+        for task in 0..worker.random_between(1, 2) {
             worker.spawn(worker.clone().join_and_leave(partitioner.clone(), set_index, task));
         }
     }
@@ -341,7 +341,7 @@ impl Worker<PartitionScript> {
 
         // Real work takes time to stop. Meanwhile, no other member may get the partition as long as
         // its lock node exists.
-        let pause = self.millis(0, 2_000);
+        let pause = self.random_millis(0, 2_000);
         // In `Phase::Leaving`, all processes must end, so skip the pause.
         if self.phase() < Phase::Leaving {
             _ = self.sleep(pause).await;
@@ -359,7 +359,7 @@ impl Worker<PartitionScript> {
         let mut previous_status = LockStatus::Held;
         while !self.have_faults_ended() {
             // Each of the three disruptions has a chance of 1 in 16. Otherwise, the member writes.
-            match self.below(16) {
+            match self.random_below(16) {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,
                 1 => self.delete_random_member().await,
                 2 => {
@@ -389,7 +389,7 @@ impl Worker<PartitionScript> {
     async fn delete_random_member(&self) {
         let parent = format!("{PATH}/members");
         let members = self.oracle(|oracle| oracle.children(&parent).map(str::to_owned).collect());
-        if let Some(member) = self.pick(members) {
+        if let Some(member) = self.random_item(members) {
             self.delete_as_operator(&member, "member deleted").await;
         }
     }

@@ -55,13 +55,12 @@ const MAX_VIEWS: usize = 30;
 const CONDITIONAL_PUBLISH_APPLIED: &str = "published as expected";
 const CONDITIONAL_PUBLISH_NOT_APPLIED: &str = "not published: it was not as expected";
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Releases of configurations.
     pub struct Publishing;
     name: "releases",
     script: Publications::default(),
-    counters: [
+    must_cover: [
         "seen",
         "seen stale",
         "seen absent",
@@ -213,7 +212,7 @@ impl Worker<Publications> {
     fn releases(&self) -> Releases {
         let releases = ConfigReleases::new(&self.client, PATH, TestCodec).expect("the path is valid");
         // `keep` is how many of the newest releases survive `prune`, which deletes old ones.
-        releases.keep(self.between(1, 3)).batch(SETTINGS_PER_BATCH)
+        releases.keep(self.random_between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
 
     /// Subscribes to the current release, checks some views, and starts over.
@@ -302,7 +301,7 @@ impl Worker<Publications> {
         let releases = self.releases();
         // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang("to write releases");
-        match self.below(20) {
+        match self.random_below(20) {
             0 => self.maybe_delete_setting(&followed.current()).await,
             1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
             2..=5 => self.switch(&releases, followed).await,
@@ -314,15 +313,13 @@ impl Worker<Publications> {
     }
 
     async fn prune(&self, releases: &Releases) {
-        // `checked_call` returns `None` after an error. It also fails the run, unless the client
-        // has ended, or an injected quota or ACL on the given subtree explains the error.
-        let pruned = self.checked_call(&[PATH], releases.prune()).await.unwrap_or(0);
+        let pruned = self.call_or_check_error(&[PATH], releases.prune()).await.unwrap_or(0);
         self.count_if(pruned > 0, "pruned");
     }
 
     async fn publish_and_cancel(&self, releases: &Releases) {
         // A publication takes several requests, so vary the point at which it is interrupted.
-        let polls = self.below(12);
+        let polls = self.random_below(12);
         let config = self.next_config();
         self.count_if(cancel_after_polls(releases.publish(&config), polls).await.is_none(), "dropped");
     }
@@ -338,7 +335,7 @@ impl Worker<Publications> {
         self.shared.last_publication.set(publication);
         TestConfig {
             publication,
-            number: if self.once_in(8) { INVALID_NUMBER } else { self.below(VALID_NUMBERS) as u64 },
+            number: if self.once_in(8) { INVALID_NUMBER } else { self.random_below(VALID_NUMBERS) as u64 },
         }
     }
 
@@ -363,11 +360,12 @@ impl Worker<Publications> {
 
     /// Makes a random existing release the current one.
     async fn switch(&self, releases: &Releases, followed: &FollowedRelease<TestConfig>) {
-        let Some(names) = self.checked_call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else {
+        let Some(names) = self.call_or_check_error(&[PATH], releases.list()).await.filter(|names| !names.is_empty())
+        else {
             return;
         };
         // The oldest release is the one that another client may be about to delete.
-        let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
+        let name = &names[if self.once_in(2) { 0 } else { self.random_below(names.len()) }];
         // Gives other clients a chance to delete the release.
         if let Err(ClientEnded) = self.sleep_up_to_ms(100).await {
             return;
@@ -377,8 +375,7 @@ impl Worker<Publications> {
             true => releases.switch_after(&followed.current(), name).await,
             false => releases.switch_to(name).await,
         };
-        // On an error, `check_result` returns `None`. An unexpected error also fails the run.
-        match self.check_result(&scope, outcome) {
+        match self.ok_or_check_error(&scope, outcome) {
             Some(Outcome::Applied(())) => self.count("switched"),
             Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
             Some(Outcome::Unknown) => self.count("outcome unknown"),
@@ -408,7 +405,7 @@ impl Worker<Publications> {
     ) {
         let was_current =
             self.oracle(|oracle| pointer_writes(oracle).any(|(_, name)| config_of(oracle, &name) == Some(config)));
-        match self.check_result(scope, outcome) {
+        match self.ok_or_check_error(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);
                 self.count_if(setting_count(config.number) > SETTINGS_PER_BATCH as u64, "published in several steps");
@@ -446,9 +443,7 @@ fn pointer_writes(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
 /// Returns the config that a release contains, or has contained.
 fn config_of(oracle: &Oracle, name: &str) -> Option<TestConfig> {
     let setting = format!("{RELEASES}/{name}/{FIRST_SETTING}");
-    // `states` lists a node's states between two zxids, with `None` where it was absent.
-    let states = oracle.states(&setting, Zxid(0), oracle.last());
-    states.into_iter().flatten().find_map(|state| parse_config(state.data.as_ref()?))
+    oracle.existing_states_since(&setting, Zxid(0)).find_map(|state| parse_config(state.data.as_ref()?))
 }
 
 /// Returns whether a subscriber has caught up, as it must after the faults have ended.

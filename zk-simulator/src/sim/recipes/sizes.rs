@@ -242,7 +242,7 @@ impl Worker<Nodes> {
         let batcher = WriteBatcher::new(&self.client);
         _ = batcher.write(Op::create(&node, b"")).await;
         let mut writes = Vec::new();
-        for number in 0..self.process.between(1, 30) {
+        for number in 0..self.process.random_between(1, 30) {
             let data = format!("{node}: {step}, {number}");
             // `/missing` never exists, so a write to it fails the `multi` that contains it.
             let path = if self.once_in(5) { "/missing" } else { &node };
@@ -331,8 +331,8 @@ impl Worker<Nodes> {
     /// Batching or resending must not move a read across a write: the earlier read of a node must
     /// not show the write, and the later read must show it or a newer one.
     async fn read_and_write(&self) {
-        let first = self.below(self.shared.sizes.len());
-        let count = self.between(1, 6);
+        let first = self.random_below(self.shared.sizes.len());
+        let count = self.random_between(1, 6);
         let written = first..self.shared.sizes.len().min(first + count);
         let reads_before = self.send_reads(0..self.shared.sizes.len());
         let write = |node| {

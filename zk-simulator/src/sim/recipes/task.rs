@@ -3,7 +3,7 @@
 //!
 //! A run injects faults, lets the clients finish their work, and then checks them *at rest*, when
 //! no call should be pending any more. `Task` dereferences to its simulated `Process`, which
-//! provides random numbers (`below`, `once_in`), counters, and the *oracle*: the committed history.
+//! provides random numbers, counters, and the *oracle*: the committed history.
 //!
 //! The `roots` of a call are the subtrees that it uses. Its [`CallScope`] adds the process and the
 //! start time. An injected quota or ACL justifies an error only if it rejected a request in that
@@ -129,7 +129,7 @@ impl Task {
     }
 
     pub(super) async fn sleep_up_to_ms(&self, longest_ms: u64) -> Result<(), ClientEnded> {
-        self.sleep(self.millis(0, longest_ms)).await
+        self.sleep(self.random_millis(0, longest_ms)).await
     }
 
     /// Awaits `future` with a random timeout of up to `longest_ms`.
@@ -138,7 +138,7 @@ impl Task {
         longest_ms: u64,
         future: impl Future<Output = T>,
     ) -> Result<T, Error> {
-        self.client.timeout(self.millis(0, longest_ms), future).await
+        self.client.timeout(self.random_millis(0, longest_ms), future).await
     }
 
     /// Keeps the client open until the run ends. Closing it earlier would delete any leaked
@@ -177,16 +177,16 @@ impl Task {
 
     /// Awaits a call that uses the subtrees at `roots`. If it fails, passes the error to
     /// `check_error` and returns `None`.
-    pub(super) async fn checked_call<T>(
+    pub(super) async fn call_or_check_error<T>(
         &self,
         roots: &[&str],
         call: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
         let scope = self.call_scope(roots);
-        self.check_result(&scope, call.await)
+        self.ok_or_check_error(&scope, call.await)
     }
 
-    /// Like `checked_call`, but the call is reported as hung if it is still pending at rest.
+    /// Like `call_or_check_error`, but the call is reported as hung if it is still pending at rest.
     /// Returns whether the call succeeded, and increments `counter` if so.
     pub(super) async fn call_and_count(
         &self,
@@ -195,18 +195,18 @@ impl Task {
         call: impl Future<Output = Result<(), Error>>,
     ) -> bool {
         let _hang_guard = self.detect_hang(format!("for the call counted as {counter:?}"));
-        self.count_if(self.checked_call(roots, call).await.is_some(), counter)
+        self.count_if(self.call_or_check_error(roots, call).await.is_some(), counter)
     }
 
     /// Polls `future` a random number of times, fewer than `max_polls`. Returns its output, or
     /// drops it and returns `None` if it is still pending.
     pub(super) async fn cancel_within_polls<T>(&self, max_polls: usize, future: impl Future<Output = T>) -> Option<T> {
-        cancel_after_polls(future, self.below(max_polls)).await
+        cancel_after_polls(future, self.random_below(max_polls)).await
     }
 
     /// Returns the number of polls after which to cancel a call, or else `NO_POLL_LIMIT`.
     pub(super) fn draw_poll_limit(&self, odds: CancelOdds) -> usize {
-        if self.once_in(odds.once_in) { self.below(odds.max_polls) } else { NO_POLL_LIMIT }
+        if self.once_in(odds.once_in) { self.random_below(odds.max_polls) } else { NO_POLL_LIMIT }
     }
 
     /// Releases `guard` by dropping it or by passing it to `call`, depending on `mode`. Returns
@@ -247,8 +247,8 @@ impl Task {
     }
 
     /// Returns a random item, or `None` if there are no items.
-    pub(super) fn pick<T>(&self, mut items: Vec<T>) -> Option<T> {
-        (!items.is_empty()).then(|| items.swap_remove(self.below(items.len())))
+    pub(super) fn random_item<T>(&self, mut items: Vec<T>) -> Option<T> {
+        (!items.is_empty()).then(|| items.swap_remove(self.random_below(items.len())))
     }
 }
 
@@ -303,7 +303,7 @@ impl Task {
     }
 
     /// Returns the output of a call. Passes an error to `check_error`, and returns `None` for it.
-    pub(super) fn check_result<T>(&self, scope: &CallScope, result: Result<T, Error>) -> Option<T> {
+    pub(super) fn ok_or_check_error<T>(&self, scope: &CallScope, result: Result<T, Error>) -> Option<T> {
         result.inspect_err(|error| self.check_error(scope, error)).ok()
     }
 

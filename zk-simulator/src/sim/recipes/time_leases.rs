@@ -39,13 +39,12 @@ const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
 
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Leases that end at a time of day.
     pub struct TimeLeases;
     name: "time-leases",
     script: Holders::default(),
-    counters: [
+    must_cover: [
         "obtained",
         "obtained while another holder still believes to hold it",
         "renewed",
@@ -204,12 +203,10 @@ impl Worker<Holders> {
     async fn make_random_call(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
         // If this guard still exists at the final check, the run reports a hang with this label.
         let _hang_guard = self.detect_hang(format!("to obtain or give up {path}"));
-        match self.below(6) {
+        match self.random_below(6) {
             0 => {
                 self.forget_assumed_lease(path);
-                // `checked_call` returns `None` after an error. It also fails the run, unless the
-                // client has ended, or an injected quota or ACL at or below `path` is the cause.
-                let Some(was_ours) = self.checked_call(&[path], lease.give_up()).await else { return };
+                let Some(was_ours) = self.call_or_check_error(&[path], lease.give_up()).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
@@ -230,7 +227,7 @@ impl Worker<Holders> {
             if self.obtain(lease, path, clock).await {
                 self.count("obtained at rest");
                 self.forget_assumed_lease(path);
-                self.checked_call(&[path], lease.give_up()).await;
+                self.call_or_check_error(&[path], lease.give_up()).await;
                 return;
             }
             if let Err(ClientEnded) = self.sleep(Duration::from_secs(1)).await {
@@ -241,7 +238,7 @@ impl Worker<Holders> {
 
     /// Tries to obtain or renew the lease for a random duration. Returns whether it succeeded.
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) -> bool {
-        let duration = self.millis(0, 8_000);
+        let duration = self.random_millis(0, 8_000);
         let key = (path, self.process_number());
         let assumed_leases = &self.shared.assumed_leases;
         clock.time.update(self);
@@ -250,7 +247,7 @@ impl Worker<Holders> {
         if assumed_leases.borrow().get(&key).is_some_and(|old| clock.get() + duration < old.until) {
             self.forget_assumed_lease(path);
         }
-        let leased = self.checked_call(&[path], lease.try_obtain(duration)).await;
+        let leased = self.call_or_check_error(&[path], lease.try_obtain(duration)).await;
         // Forget the old expiry, because even a failed call may have changed it. This also keeps
         // `check_no_other_holder` from mistaking our old lease for another process's.
         let is_renewal = self.forget_assumed_lease(path);

@@ -46,7 +46,7 @@ impl Task {
     ) {
         let Subscriber { current, changed, check_change, is_newest } = subscriber;
         let mut previous = current();
-        for _ in 0..self.between(1, max_changes) {
+        for _ in 0..self.random_between(1, max_changes) {
             // `unwrap_or_else(Err)` merges the timeout's error with that of `changed`.
             match self.timeout_up_to_ms(3_000, changed(&previous)).await.unwrap_or_else(Err) {
                 Ok(view) => {
@@ -85,8 +85,7 @@ impl Task {
         let _hang_guard = self.detect_hang("to see the newest view");
         let mut view = current();
         while !self.oracle(|oracle| is_newest(&view, oracle)) {
-            // On an error, `check_result` returns `None`. An unexpected error also fails the run.
-            let Some(newer) = self.check_result(scope, changed(&view).await) else { return };
+            let Some(newer) = self.ok_or_check_error(scope, changed(&view).await) else { return };
             view = newer;
         }
         // For the coverage report.

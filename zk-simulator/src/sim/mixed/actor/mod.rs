@@ -27,8 +27,8 @@ const PATHS_IN_CHROOT: [&str; 4] = ["/", "/x", "/y", "/x/1"];
 
 #[derive(Clone)]
 pub(super) struct Actor {
-    /// The simulated process that runs this task. It provides random numbers (`below`, `millis`),
-    /// coverage counters (`count`) and the trace (`note`).
+    /// The simulated process that runs this task. It provides random numbers, coverage counters
+    /// (`count`) and the trace (`note`).
     pub(super) process: Process,
     /// A handle to the process's client. `root().is_none()` means that it has no chroot.
     pub(super) client: Client,
@@ -61,7 +61,7 @@ impl Actor {
         let path = self.random_path();
         // The width of each range is the call's probability in percent. `track_pending` reports a
         // hang. Single requests go through `Actor::call`, which uses `track_pending` itself.
-        match self.process.below(100) {
+        match self.process.random_below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,
             24..27 => self.delete(&path).await,
@@ -85,7 +85,7 @@ impl Actor {
 
     /// Closes, detaches or drops the client, which ends this task, or just waits for a connection.
     async fn leave_or_await_connection(&self) -> ControlFlow<()> {
-        match self.process.below(8) {
+        match self.process.random_below(8) {
             0 => {
                 self.process.count("close");
                 self.client.close().await;
@@ -107,7 +107,7 @@ impl Actor {
                 ControlFlow::Break(())
             }
             _ => {
-                let limit = self.process.millis(1, 500);
+                let limit = self.process.random_millis(1, 500);
                 if let Err(Error::TimedOut { sent: Sent::No }) =
                     self.client.timeout(limit, self.client.connected()).await
                 {

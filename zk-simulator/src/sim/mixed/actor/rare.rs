@@ -4,8 +4,7 @@
 //! is pinned to the current session.
 //!
 //! An `Actor` is one task of a simulated process. `self.call(label, call, mode)` makes a call, and
-//! checks that it ends in time. The label only appears in traces and messages. `process.below(n)`
-//! draws a random number below `n`.
+//! checks that it ends in time. The label only appears in traces and messages.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -35,7 +34,7 @@ impl Actor {
         let mode = self.draw_call_mode();
         let client = &self.client;
         let creator_only = [Acl::new(Perms::ALL, "auth", "")];
-        match self.process.below(6) {
+        match self.process.random_below(6) {
             0 => _ = self.call("create secret", client.create(SECRET, "").acl(&creator_only), mode).await,
             1 => _ = self.call("set secret ACL", client.set_acl(SECRET, &creator_only), mode).await,
             2 => {
@@ -54,7 +53,7 @@ impl Actor {
     pub(super) async fn rare_call(&self, path: &str) {
         let mode = self.draw_call_mode();
         let client = &self.client;
-        match self.process.below(16) {
+        match self.process.random_below(16) {
             0 => self.get_ephemerals(mode).await,
             1 => _ = self.call("count all", client.get_all_children_number(path), mode).await,
             2 => _ = self.call("who am I", client.who_am_i(), mode).await,

@@ -134,7 +134,7 @@ impl Actor {
 
     pub(super) async fn watch(&self, path: &str) {
         self.make_room_for_watch();
-        let kind = self.process.below(3);
+        let kind = self.process.random_below(3);
         let before = self.known_before_call();
         match kind {
             0 => self.watch_data(path, &before).await,

@@ -3,8 +3,6 @@
 //! Each created or set value is unique, so that the checks can find it in the committed history.
 //! The shared ledger records each such value, and what the client was told about its write.
 //!
-//! `process.below`, `between` and `once_in` draw from the simulation's seeded random numbers.
-//!
 //! An `Actor` is one task of a simulated process. Its writes use these helpers:
 //!
 //! | helper | effect |
@@ -37,8 +35,8 @@ impl Actor {
     /// Creates `path` or one of three children of it, with a random `CreateMode`.
     pub(super) async fn create(&self, path: &str) {
         let payload = self.unique_payload();
-        let kind = self.process.below(10);
-        let number = self.process.below(3);
+        let kind = self.process.random_below(10);
+        let number = self.process.random_below(3);
         let child = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
         let child = child.as_str();
         let client = &self.client;
@@ -87,8 +85,8 @@ impl Actor {
         let payload = self.unique_payload();
         let second_payload = self.unique_payload();
         let child = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
-        let kind = self.process.below(5);
-        let version = self.process.below(3);
+        let kind = self.process.random_below(5);
+        let version = self.process.random_below(3);
         let guessed_version = Version::Exactly(i32::try_from(version).unwrap_or_default());
         // Some transactions write two values, but `checked_write` below records only the first. So
         // this closure enters the second in the ledger. No outcome is recorded for that value, so
@@ -129,7 +127,7 @@ impl Actor {
 
     /// Sends many requests at once, and checks that their replies come in order.
     pub(super) async fn pipeline(&self) {
-        let count = self.process.between(2, 9);
+        let count = self.process.random_between(2, 9);
         let mut sent: Vec<(Bytes, ResponseFuture<Stat>)> = Vec::new();
         for _ in 0..count {
             let path = self.random_path();

@@ -7,8 +7,8 @@
 //! own node while A or B is still there.
 //!
 //! Each simulated client runs several tasks. A `Worker` is one such task, and its `shared` is the
-//! `BarrierScript` of the run. It draws random numbers (`below`, `once_in`), counts the cases that
-//! the run has covered (`count`), and fails the run if a condition is false (`require`).
+//! `BarrierScript` of the run. It draws random numbers, counts the cases that the run has covered
+//! (`count`), and fails the run if a condition is false (`require`).
 
 mod single;
 
@@ -51,7 +51,7 @@ workload! {
     pub struct Barriers;
     name: "barriers",
     script: BarrierScript::default(),
-    counters: [
+    must_cover: [
         "barrier set",
         "barrier removed",
         "nothing to remove",
@@ -277,7 +277,7 @@ impl Worker<BarrierScript> {
 
     /// Makes a call that is cancelled, has a timeout, or waits without limit.
     async fn make_random_enter_call(&self, barrier: &DoubleBarrier) -> EnterOutcome {
-        match self.below(6) {
+        match self.random_below(6) {
             0 => {
                 let call = self.cancel_within_polls(MAX_POLLS, barrier.enter());
                 match until_phase(self, Phase::Leaving, call).await {
@@ -286,7 +286,7 @@ impl Worker<BarrierScript> {
                     None => EnterOutcome::RunEnded,
                 }
             }
-            1..=3 => match barrier.enter_timeout(self.millis(1, 2_500)).await {
+            1..=3 => match barrier.enter_timeout(self.random_millis(1, 2_500)).await {
                 Ok(Some(guard)) => EnterOutcome::Entered(Box::new(guard)),
                 Ok(None) => EnterOutcome::TimedOut,
                 Err(error) => EnterOutcome::Failed(error),
@@ -347,7 +347,7 @@ impl Worker<BarrierScript> {
     async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own_node: &str) {
         // The run reports a hang if this function has not returned by the final check.
         let _hang_guard = self.detect_hang(format!("to leave as {own_node}"));
-        match self.below(6) {
+        match self.random_below(6) {
             0 => {
                 drop(guard);
                 self.count("left by a drop");

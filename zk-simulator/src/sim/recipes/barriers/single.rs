@@ -74,7 +74,7 @@ impl Worker<BarrierScript> {
     pub(super) async fn set_and_remove_barriers(self) {
         // All processes share `shared.setters`. It lists these entries until they are dropped.
         let setters = BARRIERS.map(|path| self.shared.setters.add(&self, Setter { path, ..Setter::default() }));
-        let operate = async || self.make_random_call(&setters[self.below(BARRIERS.len())]).await;
+        let operate = async || self.make_random_call(&setters[self.random_below(BARRIERS.len())]).await;
         if let Err(ClientEnded) = self.repeat_until_faults_end(Pause { max_ms: 1_500 }, operate).await {
             return;
         }
@@ -90,11 +90,11 @@ impl Worker<BarrierScript> {
     async fn make_random_call(&self, setter: &Setter) {
         let barrier = self.barrier(setter.path);
         let barrier = if self.once_in(4) { barrier.ephemeral() } else { barrier };
-        match self.below(8) {
+        match self.random_below(8) {
             0..=2 => self.set(setter, &barrier, NO_POLL_LIMIT).await,
             3..=4 => self.remove(setter, &barrier).await,
             5 => {
-                let polls_before_cancel = self.below(6);
+                let polls_before_cancel = self.random_below(6);
                 self.set(setter, &barrier, polls_before_cancel).await;
             }
             _ => _ = self.client.set_data(setter.path, b"boo").await,
@@ -106,10 +106,8 @@ impl Worker<BarrierScript> {
     async fn set(&self, setter: &Setter, barrier: &Barrier, max_polls: usize) {
         let had_unresolved_set = setter.has_unresolved_set.get();
         setter.has_unresolved_set.set(true);
-        // `outcome` is `None` if the call was cancelled, and `Some(None)` if it failed. On a
-        // failure, `checked_call` also fails the run, unless the client has ended, or an injected
-        // quota or ACL at or below the barrier's path explains the error.
-        let outcome = cancel_after_polls(self.checked_call(&[setter.path], barrier.set()), max_polls).await;
+        // `outcome` is `None` if the call was cancelled, and `Some(None)` if it failed.
+        let outcome = cancel_after_polls(self.call_or_check_error(&[setter.path], barrier.set()), max_polls).await;
         let is_cancelled_or_failed = matches!(outcome, None | Some(None));
         if is_cancelled_or_failed {
             // This `set` stays unresolved until a later call succeeds. Its create may come even
@@ -137,7 +135,7 @@ impl Worker<BarrierScript> {
     async fn remove(&self, setter: &Setter, barrier: &Barrier) {
         let zxid_before = self.last_committed();
         let session = self.client.session();
-        let Some(was_set) = self.checked_call(&[setter.path], barrier.remove()).await else { return };
+        let Some(was_set) = self.call_or_check_error(&[setter.path], barrier.remove()).await else { return };
         // A session's requests are applied in order. So once this call has succeeded, the create of
         // an earlier `set` can follow only as a late write.
         if setter.has_unresolved_set.get() {
@@ -176,8 +174,7 @@ impl Worker<BarrierScript> {
                 self.count("gave up waiting");
                 continue;
             };
-            // `check_result` returns `None` for an error, and fails the run if it is unexpected.
-            if self.check_result(&scope, passed).is_none() {
+            if self.ok_or_check_error(&scope, passed).is_none() {
                 return;
             }
             self.check_was_open(path, zxid_before);

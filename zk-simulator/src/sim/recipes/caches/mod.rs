@@ -23,10 +23,10 @@ pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], de
     let mut edit_count = 0;
     let edit_one_node = async || {
         let mut path = task.choose(roots).to_owned();
-        for _ in 0..task.between(0, depth) {
+        for _ in 0..task.random_between(0, depth) {
             path = format!("{path}/{}", task.choose(names));
         }
-        for _ in 0..task.between(1, 4) {
+        for _ in 0..task.random_between(1, 4) {
             edit_count += 1;
             let mut data = format!("{}.{edit_count}", task.process_number()).into_bytes();
             // Occasionally pad the data, by up to 1 MB.
@@ -41,7 +41,7 @@ pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], de
 /// Makes one random change to a node, if that is possible.
 async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
     let client = &task.client;
-    match task.below(10) {
+    match task.random_below(10) {
         0..=2 => _ = client.create(path, data).await,
         3 => _ = client.create(path, data).ephemeral().await,
         4 | 5 => _ = client.set_data(path, data).await,

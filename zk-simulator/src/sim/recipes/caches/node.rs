@@ -5,7 +5,7 @@
 //!
 //! Each simulated process has one client, which its tasks share. A `Worker` is a task's handle to
 //! both. The `oracle` is the ensemble's committed history. `count` records that a case has
-//! occurred, so that tests can check that each of the `counters` is reached.
+//! occurred, so that tests can check that each case in `must_cover` is reached.
 
 use std::cell::RefCell;
 
@@ -26,7 +26,7 @@ workload! {
     pub struct NodeCaching;
     name: "node-cache",
     script: NodeCaches::default(),
-    counters: [
+    must_cover: [
         "created",
         "changed",
         "deleted",
@@ -58,7 +58,7 @@ impl Script for NodeCaches {
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
-        for _ in 0..worker.between(1, 3) {
+        for _ in 0..worker.random_between(1, 3) {
             worker.spawn(worker.clone().use_caches());
         }
         let task = worker.task.clone();
@@ -131,7 +131,7 @@ impl Worker<NodeCaches> {
 
     /// Checks the next few views of a cache, and leaves the last one in `view`.
     async fn check_some_views(&self, cache: &NodeCache, path: &str, view: &mut NodeView) {
-        for _ in 0..self.between(1, 12) {
+        for _ in 0..self.random_between(1, 12) {
             if self.have_faults_ended() {
                 break;
             }

@@ -29,7 +29,7 @@ workload! {
     pub struct ChildrenCaching;
     name: "children-cache",
     script: Caches { uses_tree_caches: false, final_caches: Registry::default() },
-    counters: [
+    must_cover: [
         "added",
         "added before everything was read",
         "updated",
@@ -55,7 +55,7 @@ workload! {
     pub struct TreeCaching;
     name: "tree-cache",
     script: Caches { uses_tree_caches: true, final_caches: Registry::default() },
-    counters: [
+    must_cover: [
         "added",
         "added before everything was read",
         "updated",
@@ -93,7 +93,7 @@ impl Script for Caches {
     const END_ON_EXPIRY_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
-        for _ in 0..worker.between(1, 2) {
+        for _ in 0..worker.random_between(1, 2) {
             worker.spawn(worker.clone().use_caches());
         }
         if worker.shared.uses_tree_caches {
@@ -172,7 +172,7 @@ impl Worker<Caches> {
             let (cache, mut replay) =
                 if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
             let mut events = cache.events();
-            for _ in 0..self.between(1, 60) {
+            for _ in 0..self.random_between(1, 60) {
                 if self.have_faults_ended() || self.make_random_call(&cache, &mut events, &mut replay).await.is_break()
                 {
                     break;
@@ -238,7 +238,7 @@ impl Worker<Caches> {
         match self.choose_call(cache) {
             Call::TakeEvent => self.take_event(events, replay, NO_POLL_LIMIT).await?,
             Call::TakeEventOrCancel => {
-                let max_polls = self.below(3);
+                let max_polls = self.random_below(3);
                 self.take_event(events, replay, max_polls).await?;
             }
             // A slow reader: many changes happen meanwhile.
@@ -262,14 +262,14 @@ impl Worker<Caches> {
 
     fn choose_call<'a>(&self, cache: &'a Cache) -> Call<'a> {
         match cache {
-            Cache::Tree(_) => match self.below(12) {
+            Cache::Tree(_) => match self.random_below(12) {
                 0 => Call::TakeEventOrCancel,
                 1 => Call::Sleep,
                 2 => Call::WaitUntilSynced,
                 3 => Call::CompareWithSnapshot,
                 _ => Call::TakeEvent,
             },
-            Cache::Children(cache) => match self.below(14) {
+            Cache::Children(cache) => match self.random_below(14) {
                 0 => Call::TakeEventOrCancel,
                 1 => Call::Sleep,
                 2 => Call::WaitUntilSynced,
@@ -327,7 +327,7 @@ impl Worker<Caches> {
     /// Waits until the children have not changed for a while. Other clients keep changing them, so
     /// a timeout is not a violation. `settled` is unrelated to `Phase::Settling`.
     async fn wait_until_settled(&self, cache: &ChildrenCache) {
-        let quiet_period = self.millis(0, 2_000);
+        let quiet_period = self.random_millis(0, 2_000);
         let settled = self.timeout_up_to_ms(6_000, cache.settled(quiet_period));
         if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
             // The outer `Result` is that of the timeout, and the inner one that of the cache.

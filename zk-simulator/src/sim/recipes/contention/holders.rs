@@ -35,7 +35,7 @@ workload! {
     pub struct Holders;
     name: "holders",
     script: Holding::default(),
-    counters: [
+    must_cover: [
         "held to the end",
         "lost: Presumed",
         "lost: SessionOver",
@@ -112,9 +112,7 @@ impl Worker<Holding> {
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.process_number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
-        // `checked_call` returns `None` on an error. The error also fails the run, unless the
-        // client has ended, or an injected quota or ACL at or below `path` explains it.
-        let Some(guard) = self.checked_call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
+        let Some(guard) = self.call_or_check_error(&[&path], lock.acquire()).await.map(Rc::new) else { return };
         let State::Connected { timeout: session_timeout, .. } = self.client.state() else { return };
         if self.once_in(5) {
             return self.work_while_trying_to_acquire(&lock, &guard, session_timeout).await;
@@ -173,7 +171,9 @@ impl Worker<Holding> {
         let end = self.now() + session_timeout * 3;
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
             // The outer `None` is an error, and the inner one means that the lock is taken.
-            let Some(Some(second)) = self.checked_call(&[lock.path()], lock.try_acquire()).await else { continue };
+            let Some(Some(second)) = self.call_or_check_error(&[lock.path()], lock.try_acquire()).await else {
+                continue;
+            };
             let is_later_session = second.session() != guard.session();
             self.require(is_later_session, || format!("holds {} twice", lock.path()));
             return;
@@ -214,7 +214,7 @@ impl Worker<Holding> {
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
         // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {} again", lock.path()));
-        if let Some(next) = self.checked_call(&[lock.path()], lock.acquire()).await {
+        if let Some(next) = self.call_or_check_error(&[lock.path()], lock.acquire()).await {
             self.count_if(next.session() == lost.session(), "acquired behind its lost guard");
         }
     }

@@ -49,7 +49,7 @@ workload! {
     pub struct Locks;
     name: "locks",
     script: Locks,
-    counters: [
+    must_cover: [
         "acquired",
         "acquired after waiting",
         counter::TRY_SUCCEEDED,
@@ -89,7 +89,7 @@ impl Script for Locks {
 impl Worker<Locks> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
-        let index = self.below(LOCKS.len());
+        let index = self.random_below(LOCKS.len());
         let lock_path = LOCKS[index];
         let mut lock = self.lock_with_random_layout(lock_path);
         // With `stay_in_session`, the call fails after an expiry instead of using the next session.
@@ -168,12 +168,12 @@ impl Worker<Locks> {
         self.note(|| format!("holds {path} with token {token}"));
         self.check_token_is_czxid(&guard);
         let mut last_status = LockStatus::Held;
-        for _ in 0..self.between(1, 4) {
+        for _ in 0..self.random_between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {
                 break;
             }
-            match self.below(12) {
+            match self.random_below(12) {
                 // An operator deletes the holder's node, which must make this guard's transactions
                 // fail. Under `FIXED_PREFIX_LOCK`, the next holder's node might get the same name
                 // and let them succeed again, so skip that lock.

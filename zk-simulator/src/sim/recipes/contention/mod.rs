@@ -58,7 +58,7 @@ fn spawn_contenders<S: 'static>(
     data_nodes: &'static [&'static str],
     round: impl AsyncFn(&Worker<S>) + Copy + 'static,
 ) {
-    for _ in 0..worker.between(1, max_tasks) {
+    for _ in 0..worker.random_between(1, max_tasks) {
         let contender = worker.clone();
         worker.spawn(async move {
             contender.create_empty_nodes(data_nodes).await;
@@ -85,11 +85,11 @@ impl Task {
         // Draws 0 to 2 are `Try`, `Timeout` and `Cancel`. The waits with a deletion come next,
         // and the undisturbed ones last.
         let deletion_draws = 3..3 + weights.with_deletion;
-        let draw = self.below(deletion_draws.end + weights.undisturbed);
+        let draw = self.random_below(deletion_draws.end + weights.undisturbed);
         let attempt = match draw {
             0 => Attempt::Try,
-            1 => Attempt::Timeout(self.millis(1, 3_000)),
-            2 => Attempt::Cancel(self.below(max_polls_before_cancel)),
+            1 => Attempt::Timeout(self.random_millis(1, 3_000)),
+            2 => Attempt::Cancel(self.random_below(max_polls_before_cancel)),
             _ => Attempt::Wait,
         };
         AcquirePlan { attempt, with_deletion: deletion_draws.contains(&draw) }

@@ -32,7 +32,7 @@ workload! {
     pub struct MultiLocks;
     name: "multi-locks",
     script: MultiLocks,
-    counters: [
+    must_cover: [
         "got several",
         "got one alone",
         counter::TRY_GOT_NOTHING,
@@ -76,9 +76,7 @@ impl Worker<MultiLocks> {
         let lock = Lock::new(&self.client, path).expect("the path is valid");
         // The run fails if `_hang_guard` still exists long after faults have ended.
         let _hang_guard = self.detect_hang(format!("to acquire {path}"));
-        // `checked_call` returns `None` on an error. The error also fails the run, unless the
-        // client has ended, or an injected quota or ACL at or below `path` explains it.
-        if let Some(_guard) = self.checked_call(&[path], lock.acquire()).await {
+        if let Some(_guard) = self.call_or_check_error(&[path], lock.acquire()).await {
             self.count("got one alone");
             _ = self.sleep_up_to_ms(1_000).await;
         }
@@ -86,7 +84,7 @@ impl Worker<MultiLocks> {
 
     async fn lock_several(&self) {
         // The paths are unsorted and may repeat. `MultiLock` must not deadlock on either.
-        let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
+        let paths: Vec<&str> = (0..self.random_between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
         // With `stay_in_session`, the call fails after an expiry instead of using the next session.
         let stays_in_session = self.once_in(5);
@@ -131,7 +129,7 @@ impl Worker<MultiLocks> {
         self.note(|| format!("holds {:?}", guards.iter().map(|(_, guard)| guard.path()).collect::<Vec<_>>()));
         self.count("got several");
         self.check_held_in_one_session(&guards);
-        for _ in 0..self.between(1, 3) {
+        for _ in 0..self.random_between(1, 3) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {
                 break;

@@ -40,7 +40,7 @@ workload! {
     pub struct RwLocks;
     name: "rw-locks",
     script: Holders::default(),
-    counters: [
+    must_cover: [
         "reads",
         "writes",
         "several read at once",
@@ -140,7 +140,7 @@ impl AnyGuard {
 impl Worker<Holders> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
-        let index = self.below(LOCKS.len());
+        let index = self.random_below(LOCKS.len());
         // Layouts are mixed on one lock, because the client recognizes the node names of both.
         let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is valid").layout(self.choose(&LAYOUTS));
         // With `stay_in_session`, the call fails after an expiry instead of using the next session.
@@ -168,12 +168,12 @@ impl Worker<Holders> {
         self.count(if began_as_writer { "writes" } else { "reads" });
         let holders = self.oracle(|oracle| self.shared.count_holders(index, oracle));
         self.count_if(holders.all > 1, "several read at once");
-        for _ in 0..self.between(1, 4) {
+        for _ in 0..self.random_between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
             if self.have_faults_ended() {
                 break;
             }
-            match self.below(10) {
+            match self.random_below(10) {
                 // An operator deletes the holder's node.
                 0 => _ = self.client.delete(acquired.guard().path()).await,
                 1..=3 => {

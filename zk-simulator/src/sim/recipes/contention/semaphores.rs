@@ -68,7 +68,7 @@ workload! {
     pub struct Semaphores;
     name: "semaphores",
     script: Holders::default(),
-    counters: [
+    must_cover: [
         "got one",
         "got several",
         "got the last one",
@@ -135,7 +135,7 @@ impl Script for Holders {
 
 impl Worker<Holders> {
     fn draw_count(&self, max: u32) -> u32 {
-        u32::try_from(self.between(1, max as usize)).expect("the count is at most `max`")
+        u32::try_from(self.random_between(1, max as usize)).expect("the count is at most `max`")
     }
 
     /// Changes the limit of `/sem/shared` at random while faults are injected. Then sets it to
@@ -145,7 +145,7 @@ impl Worker<Holders> {
         let max_leases = MAX_LEASES.to_be_bytes();
         _ = client.create(LIMIT_NODE, &max_leases).await;
         while self.may_start_work() {
-            if let Err(ClientEnded) = self.sleep(self.millis(500, 10_000)).await {
+            if let Err(ClientEnded) = self.sleep(self.random_millis(500, 10_000)).await {
                 return;
             }
             let set = client.set_data(LIMIT_NODE, &self.draw_count(MAX_LEASES).to_be_bytes()).await;
@@ -166,7 +166,7 @@ impl Worker<Holders> {
 
     /// Acquires leases of a random semaphore in a random way, and holds them.
     async fn acquire_once(&self) {
-        let spec_index = self.below(SEMAPHORES.len());
+        let spec_index = self.random_below(SEMAPHORES.len());
         let spec = &SEMAPHORES[spec_index];
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
@@ -230,10 +230,10 @@ impl Worker<Holders> {
     }
 
     async fn use_lease(&self, lease: &Lease) {
-        let hold_time = self.millis(0, 3_000);
+        let hold_time = self.random_millis(0, 3_000);
         // Once faults have ended, holders release at once so that all waiters finish.
         if !self.have_faults_ended() {
-            match self.below(8) {
+            match self.random_below(8) {
                 // An operator deletes the holder's node.
                 0 => _ = self.client.delete(lease.path()).await,
                 // The transaction fails if the lease's node is gone. `None` accepts any version.

@@ -43,7 +43,7 @@ workload! {
     pub struct Groups;
     name: "groups",
     script: GroupScript::default(),
-    counters: [
+    must_cover: [
         // A member found its path taken by another session's node.
         "conflict",
         // An operator deleted a member's node.
@@ -140,11 +140,11 @@ impl Script for GroupScript {
     const CHECK: &'static str = "group";
 
     fn start(worker: Worker<Self>) {
-        let group_index = worker.below(GROUPS.len());
+        let group_index = worker.random_below(GROUPS.len());
         let (path, layout) = GROUPS[group_index];
         let group = Group::new(&worker.client, path).expect("the path is valid").layout(layout);
         worker.spawn(worker.clone().observe(group.clone(), group_index));
-        for _ in 0..worker.between(1, 3) {
+        for _ in 0..worker.random_between(1, 3) {
             worker.spawn(worker.clone().join_and_leave(group.clone(), group_index));
         }
     }
@@ -362,11 +362,11 @@ impl Worker<GroupScript> {
 
     /// For a few rounds, randomly sets the payload or deletes another process's member node.
     async fn act_as_member(&self, ActiveMember { unique_number, membership, payload, .. }: &ActiveMember) {
-        for round in 0..self.between(0, 8) {
+        for round in 0..self.random_between(0, 8) {
             if self.have_faults_ended() {
                 return;
             }
-            match self.below(6) {
+            match self.random_below(6) {
                 0 | 1 => {
                     payload.replace(format!("{round} of {unique_number}"));
                     membership.set_payload(&*payload.borrow());

@@ -176,7 +176,7 @@ impl Task {
         path: impl Fn(&T) -> Option<String>,
     ) -> Option<String> {
         let others = nodes.all().into_iter().filter(|node| node.task.process_number() != self.process_number());
-        self.pick(others.filter_map(|node| path(&node.value)).collect())
+        self.random_item(others.filter_map(|node| path(&node.value)).collect())
     }
 
     /// Announces the deletion to `ledger`, deletes the node, and increments `counter` on success.

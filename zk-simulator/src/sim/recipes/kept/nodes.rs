@@ -51,7 +51,7 @@ workload! {
     pub struct KeptNodes;
     name: "kept-nodes",
     script: Keepers::default(),
-    counters: [
+    must_cover: [
         ACCEPTED_FOREIGN_DATA,
         "blocked",
         "disturbed by deletion",
@@ -152,7 +152,7 @@ impl Script for Keepers {
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
 
     fn start(worker: Worker<Self>) {
-        for task_index in 0..worker.between(1, 3) {
+        for task_index in 0..worker.random_between(1, 3) {
             // Sessions compete for `SHARED_PATH`. These tasks share a session, so only one tries.
             let competes_for_shared = task_index == 0;
             worker.spawn(worker.clone().keep_nodes(competes_for_shared));
@@ -269,7 +269,7 @@ impl Worker<Keepers> {
         let fresh = |kind, path| NodeChoice { kind, path, predecessor: None };
         // If another session owns the node, the recipe waits, replaces the node, or fails.
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
-        match self.below(8) {
+        match self.random_below(8) {
             0 | 1 if competes_for_shared => fresh(Kind::Shared(self.choose(&policies)), SHARED_PATH.to_owned()),
             2 | 3 => fresh(Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-")),
             4 => fresh(Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}")),
@@ -331,11 +331,11 @@ impl Worker<Keepers> {
     async fn use_node(&self, node: &Node) {
         let mut last_state = KeptState::Pending;
         let mut history = StateHistory::default();
-        for round in 0..self.between(0, 8) {
+        for round in 0..self.random_between(0, 8) {
             if self.have_faults_ended() {
                 break;
             }
-            match self.below(8) {
+            match self.random_below(8) {
                 0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
                 3 if node.kind == Kind::Own => {
@@ -411,7 +411,7 @@ impl Worker<Keepers> {
     /// Stops keeping a node: removes it, drops its handle, or leaves it on the server.
     async fn release_randomly(&self, Node { kind, handle, path_or_tag, .. }: Node) {
         self.note(|| format!("lets go of {path_or_tag} in {:?}", handle.state()));
-        match self.below(4) {
+        match self.random_below(4) {
             // `leave` does not delete the node, and `check_at_rest` reports an ephemeral node that
             // no task keeps as a leak. So leave only persistent nodes.
             0 if kind == Kind::Persistent => {

@@ -41,7 +41,7 @@ workload! {
     pub struct Services;
     name: "discovery",
     script: Registrations::default(),
-    counters: [
+    must_cover: [
         // An operator has deleted an instance's node.
         "disturbed",
         "dropped",
@@ -85,7 +85,7 @@ impl Script for Registrations {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().pick_instances());
-        for _ in 0..worker.between(1, 3) {
+        for _ in 0..worker.random_between(1, 3) {
             worker.spawn(worker.clone().register_instances());
         }
     }
@@ -219,7 +219,7 @@ impl Worker<Registrations> {
             if self.once_in(10) {
                 self.toggle_invalid_node(service).await;
             }
-            if let Err(ClientEnded) = self.sleep(self.millis(10, 1_500)).await {
+            if let Err(ClientEnded) = self.sleep(self.random_millis(10, 1_500)).await {
                 break;
             }
         }
@@ -263,7 +263,7 @@ impl Worker<Registrations> {
         // The last dash keeps `instance-1-` from matching the name of `instance-12-`.
         let id = format!("instance-{}-", ledger.next_number());
         let service = self.choose(&SERVICES);
-        let (service_type, counter) = match self.below(4) {
+        let (service_type, counter) = match self.random_below(4) {
             0 => (ServiceType::DynamicSequential, "type DynamicSequential"),
             1 => (ServiceType::Permanent, "type Permanent"),
             _ => (ServiceType::Dynamic, "type Dynamic"),
@@ -276,7 +276,8 @@ impl Worker<Registrations> {
             ledger.sequential_tags.insert(id.clone());
         }
         // The port doubles as the weight for `Strategy::Weighted`.
-        let instance = ServiceInstance::new(service, &id).port(self.between(1, 9) as u16).service_type(service_type);
+        let instance =
+            ServiceInstance::new(service, &id).port(self.random_between(1, 9) as u16).service_type(service_type);
         let registration = self.discovery().register(&instance).expect("the names are valid");
         let path = format!("{BASE}/{service}/{id}");
         self.shared.registered.add(self, Registered { path, registration, wanted: instance.into() })
@@ -284,11 +285,11 @@ impl Worker<Registrations> {
 
     /// For a few rounds, updates this instance, deletes another process's instance, or just waits.
     async fn update_and_interfere(&self, Registered { registration, wanted, .. }: &Registered) {
-        for round in 0..self.between(0, 8) {
+        for round in 0..self.random_between(0, 8) {
             if self.have_faults_ended() {
                 return;
             }
-            match self.below(6) {
+            match self.random_below(6) {
                 0 | 1 => {
                     let is_present = matches!(registration.state(), KeptState::Present(_));
                     self.count(if is_present { "updated" } else { "updated while away" });

@@ -80,13 +80,12 @@ const LOG_LIMIT: usize = 60;
 const CANCEL_CALL: CancelOdds = CancelOdds { once_in: 8, max_polls: 8 };
 const CANCEL_TRANSFER: CancelOdds = CancelOdds { once_in: 8, max_polls: 12 };
 
-// `counters` names the cases that the simulated runs must cover. `self.count` records each.
 workload! {
     /// Atomic numbers that all clients change.
     pub struct Numbers;
     name: "numbers",
     script: NumberScript::default(),
-    counters: [
+    must_cover: [
         "added", // with `Effect::AtMostOnce` or `Effect::AtLeastOnce`
         counter::ADDED_EXACTLY_ONCE,
         "added twice",
@@ -202,7 +201,7 @@ impl Worker<NumberScript> {
             if self.once_in(25) {
                 self.spawn_concurrent_adds();
             }
-            match self.below(9) {
+            match self.random_below(9) {
                 0 => self.take_id(&mut ids).await,
                 1..=3 => self.change_log(&mut audit).await,
                 4..=7 => self.add(&mut audit).await,
@@ -231,7 +230,7 @@ impl Worker<NumberScript> {
 
     /// Adds to a number that no other task of this process changes, and checks the outcome.
     async fn add(&self, audit: &mut Audit) {
-        let index = self.below(CONCURRENT_INDEX);
+        let index = self.random_below(CONCURRENT_INDEX);
         let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
         let record = &self.shared.numbers[index];
         let effect = if is_at_least_once {
@@ -299,7 +298,7 @@ impl Worker<NumberScript> {
     fn spawn_concurrent_adds(&self) {
         let effect = self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]);
         let number = self.atomic(NUMBERS[CONCURRENT_INDEX].path).effect(effect).retry(self.rng(random_policy));
-        for _ in 0..self.between(2, 4) {
+        for _ in 0..self.random_between(2, 4) {
             self.spawn(self.clone().add_concurrently(number.clone()));
         }
     }
@@ -312,7 +311,7 @@ impl Worker<NumberScript> {
         let delta = self.choose(&[1, 2, 3]);
         let record = &self.shared.numbers[CONCURRENT_INDEX];
         // Sometimes cancel the addition early. An hour stands for no limit.
-        let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
+        let limit = if self.once_in(5) { self.random_millis(0, 30) } else { Duration::from_secs(3_600) };
         record.borrow_mut().maybe_applied += delta;
         let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
         // `None` means that the addition was cancelled.
@@ -399,7 +398,7 @@ impl Worker<NumberScript> {
         let update = if is_unique { update.unique_writes() } else { update };
         // Drawn outside the closure, so that each retry makes the same kind of change. Of 12 calls,
         // three delete the log, one declines, and the others write the line.
-        let choice = self.below(12);
+        let choice = self.random_below(12);
 
         let mut is_deletion = false;
         // `found` is the log's node, or `None` if it does not exist.

@@ -186,11 +186,11 @@ impl Task {
         if self.have_faults_ended() {
             return Attempt::Wait;
         }
-        match self.below(8) {
+        match self.random_below(8) {
             0 | 1 => Attempt::Try,
-            2 => Attempt::Timeout(self.millis(1, 2_000)),
+            2 => Attempt::Timeout(self.random_millis(1, 2_000)),
             // The number of polls selects the await at which the take is dropped.
-            3 => Attempt::Cancel(self.below(14)),
+            3 => Attempt::Cancel(self.random_below(14)),
             _ => Attempt::Wait,
         }
     }

@@ -28,13 +28,12 @@ const KEYS: [&str; 3] = ["a", "a/b", "c"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 60;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared maps.
     pub struct Maps;
     name: "maps",
     script: Maps,
-    counters: [
+    must_cover: [
         // Views.
         "seen",
         "seen stale",
@@ -118,18 +117,16 @@ impl Worker<Maps> {
         let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
         let write = async || {
             let key = self.choose(&KEYS);
-            // `below(n)` draws a random number in `0..n`.
-            let new = self.below(5) as u64;
+            let new = self.random_below(5) as u64;
             let path = format!("{MAP}/{key}");
             // The guard is dropped when the write returns. A guard that is left at the final check
             // thus means that the write hangs, and the run reports that with this label.
             let _hang_guard = self.detect_hang(format!("to write {key}"));
             let scope = self.call_scope(&[&path]);
-            // `count_outcome` checks any error. It counts an applied write, and returns its output.
-            match self.below(12) {
+            match self.random_below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
-                2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
-                3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
+                2 => _ = self.check_and_count_write(&scope, "seeded", map.set_if_missing(key, &new).await),
+                3 => _ = self.check_and_count_write(&scope, "set", map.set(key, &new).await),
                 4 => self.set_and_cancel(&map, key, new).await,
                 5 | 6 => self.remove_entry(&scope, &map, key).await,
                 _ => self.compare_and_set(&scope, &map, key, new).await,
@@ -147,7 +144,7 @@ impl Worker<Maps> {
     async fn remove_entry(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str) {
         // `remove` cannot delete a node with children. It clears the node's data instead, and only
         // then returns a `Stat`.
-        let emptied = self.count_outcome(scope, "removed", map.remove(key).await).flatten();
+        let emptied = self.check_and_count_write(scope, "removed", map.remove(key).await).flatten();
         self.count_if(emptied.is_some(), "removed, with another below it");
     }
 
@@ -173,7 +170,7 @@ impl Worker<Maps> {
     /// corrupts its node.
     async fn change_as_operator(&self, path: &str, data: &[u8]) {
         let client = &self.client;
-        match self.below(5) {
+        match self.random_below(5) {
             0 => self.count_if(client.set_data(path, b"").await.is_ok(), "emptied"),
             1 => self.count_if(client.delete(path).await.is_ok(), "deleted"),
             2 => self.count_if(client.multi().delete(path, None).create(path, data).await.is_ok(), "made anew"),

@@ -128,15 +128,13 @@ impl Task {
 
     /// Counts the outcome of a write. If the write was applied, increments `counter` and returns
     /// the write's output.
-    fn count_outcome<T>(
+    fn check_and_count_write<T>(
         &self,
         scope: &CallScope,
         counter: &'static str,
         outcome: Result<Outcome<T>, Error>,
     ) -> Option<T> {
-        // `check_result` returns `None` for an error. It also fails the run, unless the client has
-        // ended, or an injected quota or ACL has refused a request on the paths in `scope`.
-        match self.check_result(scope, outcome)? {
+        match self.ok_or_check_error(scope, outcome)? {
             Outcome::Applied(output) => {
                 self.count(counter);
                 return Some(output);
@@ -151,7 +149,7 @@ impl Task {
     /// reply, even an applied write may have no `Stat`, and so no known zxid.
     fn count_compare_and_set(&self, scope: &CallScope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
-        let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;
+        let stat_if_known = self.check_and_count_write(scope, "set as expected", outcome)?;
         stat_if_known.map(|stat| stat.mzxid)
     }
 }

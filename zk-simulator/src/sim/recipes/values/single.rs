@@ -19,13 +19,12 @@ const VALUES: [&str; 2] = ["/values/a", "/values/b"];
 /// The most changes that a subscriber checks before it starts over.
 const MAX_CHANGES: usize = 30;
 
-// `counters` lists the cases that some seed must reach. `count` and `count_if` record them.
 workload! {
     /// Shared values.
     pub struct Values;
     name: "values",
     script: Values,
-    counters: [
+    must_cover: [
         // What a view has shown.
         "seen",
         "seen stale",
@@ -101,12 +100,12 @@ impl Worker<Values> {
         let write_once = async || {
             let view = value.current();
             // Values may repeat: the checks identify a write by its zxid.
-            let new = self.below(5) as u64;
+            let new = self.random_below(5) as u64;
             // A write that hangs never drops this guard. The final check then finds the guard, and
             // fails the run with this label.
             let _hang_guard = self.detect_hang(format!("to write {path}"));
             let scope = self.call_scope(&[path]);
-            match self.below(10) {
+            match self.random_below(10) {
                 0 => {
                     // Spoils the value with data that the codec rejects.
                     let written = self.client.set_data(path, INVALID_DATA).await;
@@ -116,11 +115,11 @@ impl Worker<Values> {
                 2 => {
                     let outcome = value.set_if_missing(&new).await;
                     // Checks any error, and counts "seeded" if the write was applied.
-                    self.count_outcome(&scope, "seeded", outcome);
+                    self.check_and_count_write(&scope, "seeded", outcome);
                 }
                 3 => {
                     let outcome = value.set(&new).await;
-                    self.count_outcome(&scope, "set", outcome);
+                    self.check_and_count_write(&scope, "set", outcome);
                 }
                 4 => {
                     // Drops the write's future midway, unless it completes first.

@@ -76,9 +76,7 @@ impl Entry {
 
     /// Returns whether a later entry has been created at the same path.
     fn was_put_back(&self, oracle: &Oracle) -> bool {
-        // `states` lists a node's states between two zxids, with `None` where it was absent.
-        let later_states = oracle.states(&self.path, self.czxid, oracle.last());
-        later_states.into_iter().flatten().any(|state| state.czxid > self.czxid)
+        oracle.existing_states_since(&self.path, self.czxid).any(|state| state.czxid > self.czxid)
     }
 }
 
@@ -328,7 +326,7 @@ impl Worker<PlainScript> {
         let own_sessions = self.shared.processes.sessions_of(self.process_number());
         self.oracle(|oracle| {
             let Some(node) = oracle.node(path) else { return false };
-            let has_existed = oracle.states(path, start.last_committed, oracle.last()).iter().all(Option::is_some);
+            let has_existed = !oracle.was_ever_absent_since(path, start.last_committed);
             // If another client has put the item back, this client's server may lag behind that
             // write. The entry is certain to be visible only if this client has seen its zxid, or
             // has created it.

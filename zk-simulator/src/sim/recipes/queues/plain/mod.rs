@@ -123,7 +123,7 @@ impl Script for PlainScript {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
             let min_consumers = if worker.shared.processes.take_in_bursts { 1 } else { 0 };
-            for _ in 0..min_consumers + worker.below(3) {
+            for _ in 0..min_consumers + worker.random_below(3) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
         }
@@ -216,7 +216,7 @@ impl Worker<PlainScript> {
             FIFO => 0,
             // Kazoo's layout supports 0 to 999, and raises the negative priorities to 0.
             PRIORITY => self.choose(&[-2, -1, 0, 1, 5, 700]),
-            _ => to_millis(self.now() + self.millis(0, 4_000)),
+            _ => to_millis(self.now() + self.random_millis(0, 4_000)),
         };
         let mut queue = queue.clone();
         if self.once_in(3) {
@@ -295,7 +295,7 @@ impl Worker<PlainScript> {
         let take = self.shared.processes.run_take(self, name, attempt, queue.take(attempt), on_poll);
         // An error fails the run, unless the client has ended, or an injected quota or ACL on this
         // queue explains it.
-        let Some(outcome) = self.checked_call(&[name], take).await else { return };
+        let Some(outcome) = self.call_or_check_error(&[name], take).await else { return };
         let has_waited = matches!(outcome, TakeOutcome::Got(_)) && polls > MAX_POLLS_WITHOUT_WAITING;
         self.count_if(has_waited, "taken after waiting");
         match outcome {
@@ -341,7 +341,7 @@ impl Worker<PlainScript> {
 
     /// Occasionally peeks at the next item and may delete it, or creates a child that is no item.
     async fn interfere(&self, name: &str, queue: &AnyQueue) {
-        match self.below(12) {
+        match self.random_below(12) {
             0 => {
                 let Ok(Some(item)) = with_queue!(queue, Fifo | Priority | Delay, inner => inner.peek().await) else {
                     return;

@@ -53,8 +53,7 @@ impl Worker<WorkScript> {
                 let Some(node) = oracle.node(entry).filter(|node| node.czxid <= zxid) else { continue };
                 // The test also creates children that are not items, which the queue must ignore.
                 let holds_item = ledger.items.contains_key(&item_text(oracle.data(entry)));
-                // A state is `None` where the node was absent.
-                let always_existed = oracle.states(entry, zxid, oracle.last()).iter().all(Option::is_some);
+                let always_existed = !oracle.was_ever_absent_since(entry, zxid);
                 let never_claimed = oracle.states(&paths.claim(entry), zxid, oracle.last()).iter().all(Option::is_none);
                 if holds_item && always_existed && never_claimed {
                     unclaimed.push((entry.to_owned(), node.czxid));

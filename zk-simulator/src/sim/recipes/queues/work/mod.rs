@@ -172,7 +172,7 @@ impl Script for WorkScript {
             }
             // A burst needs consumers that race each other, so each process then has at least one.
             let min_consumers = usize::from(worker.shared.processes.take_in_bursts);
-            let consumers = min_consumers + worker.below(3);
+            let consumers = min_consumers + worker.random_below(3);
             for _ in 0..consumers {
                 worker.spawn(worker.clone().consume(queue_index, queue.clone()));
             }
@@ -377,7 +377,7 @@ impl Worker<WorkScript> {
         let unsettled = self.shared.unsettled.add(self, delivery);
         self.maybe_delete_claim_or_entry(&unsettled).await;
         // Some work lasts long enough for a session to expire, and so for the claim to be lost.
-        let work_time = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
+        let work_time = if self.once_in(4) { self.random_millis(0, 12_000) } else { self.random_millis(0, 800) };
         // Bursts of takes are brief, so scale the work down to at most 240 ms.
         let work_time = if self.shared.processes.take_in_bursts { work_time / 50 } else { work_time };
         if let Ok(loss) = self.client.timeout(work_time, unsettled.lost()).await {
@@ -387,14 +387,14 @@ impl Worker<WorkScript> {
     }
 
     async fn settle_randomly(&self, paths: &QueuePaths, delivery: Delivery) {
-        match self.below(10) {
+        match self.random_below(10) {
             0 => {
                 drop(delivery);
                 self.count("dropped");
             }
             1 | 2 => _ = self.call_and_count(&[paths.queue], "nacked", delivery.nack()).await,
             3 => {
-                let settled = self.checked_call(&[paths.queue], delivery.requeue_at_tail()).await;
+                let settled = self.call_or_check_error(&[paths.queue], delivery.requeue_at_tail()).await;
                 self.count_if(settled == Some(Settled::Done), "requeued");
             }
             // Drops the ack after fewer than six polls, unless it has finished.
@@ -406,7 +406,7 @@ impl Worker<WorkScript> {
     /// Sometimes deletes the claim or the entry during the work, as an operator might. Records the
     /// path first, so that the checks do not blame the queue for the deletion.
     async fn maybe_delete_claim_or_entry(&self, delivery: &Delivery) {
-        let (path, counter) = match self.below(25) {
+        let (path, counter) = match self.random_below(25) {
             0 => (delivery.claim(), "claim deleted by an operator"),
             1 => (delivery.item().path(), "item deleted by an operator"),
             _ => return,
