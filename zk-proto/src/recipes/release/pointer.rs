@@ -1,8 +1,8 @@
 //! Makes an existing *release* (one version of a configuration) current, for example to roll back
 //! from release 8 to 7. The *pointer* is the node that names the current release. The client
 //! verifies release 7, and then updates the pointer by compare-and-set.
-//!
-//! Reads go through `retry_step`, which returns `None` when the call's time limit has passed.
+
+use core::ops::ControlFlow::Break;
 
 use super::{
     read::read_settings,
@@ -14,7 +14,7 @@ use crate::{
     recipes::{
         support::{
             parents::ensure_container,
-            retry::attempts::{RetryLoop, WriteAttempt},
+            retry::attempts::{RetryLoop, Timed, WriteAttempt},
             revision::Revision,
         },
         update::{
@@ -56,6 +56,8 @@ pub(super) enum PointerCheck {
     Failed(Reason),
 }
 
+const TIMED_OUT: PointerCheck = PointerCheck::Failed(Reason::GaveUp);
+
 impl Store {
     /// Makes the release `name` current. Declines if the pointer is not as `expected`, or if the
     /// release is missing, unpublished or damaged.
@@ -68,14 +70,14 @@ impl Store {
             };
 
             let path = self.paths.release(name);
-            let Some(found) = retries.retry_step(|| Found::read_after_sync(&self.client, &path)).await? else {
+            let Timed::Done(found) = retries.retry_step(|| Found::read_after_sync(&self.client, &path)).await? else {
                 return Ok(timed_out());
             };
             let Some(Found { data, stat }) = found.filter(is_published) else {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             };
             // Reading all settings verifies the release: the inner error means that it is unusable.
-            let Some(verified) = retries.retry_step(|| read_settings(&self.client, &path)).await? else {
+            let Timed::Done(verified) = retries.retry_step(|| read_settings(&self.client, &path)).await? else {
                 return Ok(timed_out());
             };
             if verified.is_err() {
@@ -93,7 +95,7 @@ impl Store {
                     self.apply_switch(&retries, &switch, &[Op::SetData(rewrite)]).await?
                 }
             };
-            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
+            if let Break(outcome) = retries.finish_attempt(attempt).await? {
                 return Ok(outcome);
             }
         }
@@ -105,38 +107,36 @@ impl Store {
         retries: &RetryLoop<'_>,
         expected: ExpectedPointer,
     ) -> Result<PointerCheck, Error> {
-        const TIMED_OUT: PointerCheck = PointerCheck::Failed(Reason::GaveUp);
         let Self { client, paths, .. } = self;
-        let Some(mut pointer) = retries.retry_step(|| Found::read(client, &paths.current)).await? else {
+        let Timed::Done(mut pointer) = retries.retry_step(|| Found::read(client, &paths.current)).await? else {
             return Ok(TIMED_OUT);
         };
         if !expected.is_met_by(pointer.as_ref()) {
             // A lagging server may have shown an old pointer. So before declining, read again,
             // after a `sync` if the server can do one.
             match retries.retry_step(|| Found::read_after_sync_if_possible(client, &paths.current)).await? {
-                Some(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
-                Some(_) => return Ok(PointerCheck::Failed(Reason::Declined)),
-                None => return Ok(TIMED_OUT),
+                Timed::Done(synced) if expected.is_met_by(synced.as_ref()) => pointer = synced,
+                Timed::Done(_) => return Ok(PointerCheck::Failed(Reason::Declined)),
+                Timed::Expired => return Ok(TIMED_OUT),
             }
         }
-        let state = match pointer {
-            Some(pointer) => Some(PointerState::Known(PriorState::present(&pointer.stat))),
-            None => self.prepare_missing_pointer(retries).await?,
-        };
-        Ok(state.map_or(TIMED_OUT, PointerCheck::AsExpected))
+        match pointer {
+            Some(pointer) => Ok(PointerCheck::AsExpected(PointerState::Known(PriorState::present(&pointer.stat)))),
+            None => self.prepare_missing_pointer(retries).await,
+        }
     }
 
     /// Ensures that the pointer's parent exists, and records its `Stat`. If the reply to the
     /// pointer's create is lost, comparing `Stat`s shows whether a child was created.
-    async fn prepare_missing_pointer(&self, retries: &RetryLoop<'_>) -> Result<Option<PointerState>, Error> {
+    async fn prepare_missing_pointer(&self, retries: &RetryLoop<'_>) -> Result<PointerCheck, Error> {
         let Self { client, paths, .. } = self;
         let stat_parent = || async {
             // Creating `<root>/releases` also creates `root`, the parent of the pointer.
             ensure_container(client, &paths.releases, self.acl.as_deref()).await?;
             client.exists(&paths.root).resend().await
         };
-        let Some(parent) = retries.retry_step(stat_parent).await? else { return Ok(None) };
-        Ok(Some(match parent {
+        let Timed::Done(parent) = retries.retry_step(stat_parent).await? else { return Ok(TIMED_OUT) };
+        Ok(PointerCheck::AsExpected(match parent {
             Some(stat) => PointerState::Known(PriorState::Absent(ChildListState::of(&stat))),
             None => PointerState::ParentDeleted,
         }))

@@ -8,6 +8,8 @@
 //! If another publisher sets the pointer first (a *conflict*), the retry reuses the draft. A server
 //! keeps its last 500 transactions in memory, so rewriting the draft each time would fill its heap.
 
+use core::ops::ControlFlow::Break;
+
 use bytes::Bytes;
 
 use super::{
@@ -24,7 +26,7 @@ use crate::{
     recipes::{
         support::{
             guid::Guid,
-            retry::attempts::{RetryLoop, WriteAttempt},
+            retry::attempts::{RetryLoop, Timed, WriteAttempt},
             session::wait_for_session,
             write_budget::WriteBudget,
         },
@@ -74,8 +76,8 @@ impl Store {
             let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
-                    Some(name) => name,
-                    None => return Ok(timed_out()),
+                    Timed::Done(name) => name,
+                    Timed::Expired => return Ok(timed_out()),
                 },
             };
             let batches = self.batches(&name, settings);
@@ -93,17 +95,19 @@ impl Store {
                     tried.result
                 }
             };
-            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
+            if let Break(outcome) = retries.finish_attempt(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
         }
     }
 
-    /// Returns the name for a new release, or `None` when the time is up.
-    async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Option<String>, Error> {
-        let Some(names) = retries.retry_step(|| self.names_or_create_parent()).await? else { return Ok(None) };
+    /// Returns the name for a new release.
+    async fn next_name(&self, retries: &RetryLoop<'_>) -> Result<Timed<String>, Error> {
+        let Timed::Done(names) = retries.retry_step(|| self.names_or_create_parent()).await? else {
+            return Ok(Timed::Expired);
+        };
         let guid = retries.within_deadline(Guid::in_any_session(&self.client)).await?;
-        Ok(guid.map(|guid| layout::next_name(&names, guid)))
+        Ok(guid.map_or(Timed::Expired, |guid| Timed::Done(layout::next_name(&names, guid))))
     }
 
     /// Divides the settings of the release `name` into transactions. Each batch uses at most half

@@ -26,7 +26,7 @@ use crate::{
                 Verdict,
                 conditional::{self, ResendEffect, Transmission},
             },
-            retry::attempts::{RetryLoop, WriteAttempt},
+            retry::attempts::{RetryLoop, Timed, WriteAttempt},
         },
         update::{
             Found,
@@ -100,9 +100,8 @@ impl Store {
         let send = |transmission| self.send_switch(retries, switch, &new_data, ops, transmission);
         let check = || async {
             match retries.retry_step(|| self.check_after_lost_reply(switch, &new_data)).await {
-                Ok(Some(verdict)) => verdict.into_attempt(()),
-                // The time limit has passed, the nodes cannot be read, or the client has ended.
-                Ok(None) | Err(_) => WriteAttempt::Unknown,
+                Ok(Timed::Done(verdict)) => verdict.into_attempt(()),
+                Ok(Timed::Expired) | Err(_) => WriteAttempt::Unknown,
             }
         };
         loop {

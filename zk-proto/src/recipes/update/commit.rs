@@ -28,7 +28,7 @@ use crate::{
             Verdict,
             conditional::{self, ResendEffect},
         },
-        retry::attempts::{RetryLoop, WriteAttempt},
+        retry::attempts::{RetryLoop, Timed, WriteAttempt},
         session::is_temporary_refusal,
     },
     record::{Acl, Stat},
@@ -73,7 +73,7 @@ impl State {
 }
 
 impl Commit {
-    /// Makes one attempt to commit. Each `retry_step` returns `None` if the time limit passes.
+    /// Makes one attempt to commit.
     pub(super) async fn run(mut self, retries: &RetryLoop<'_>) -> Result<WriteAttempt, Error> {
         // Read the nodes that were only written, to learn whether they exist and at what version.
         let unread: Vec<String> =
@@ -81,13 +81,13 @@ impl Commit {
         let client = self.client.clone();
         for path in unread {
             match retries.retry_step(|| read_state(&client, &path)).await? {
-                Some(state) => self.nodes.entry(path).or_default().read = Some(state),
-                None => return Ok(WriteAttempt::TimedOut),
+                Timed::Done(state) => self.nodes.entry(path).or_default().read = Some(state),
+                Timed::Expired => return Ok(WriteAttempt::TimedOut),
             }
         }
         // Collect the nodes whose absence the `multi` must check, and the old states to compare
         // with after a lost reply.
-        let Some(Preconditions { must_stay_absent, prior_states }) =
+        let Timed::Done(Preconditions { must_stay_absent, prior_states }) =
             retries.retry_step(|| self.preconditions()).await?
         else {
             return Ok(WriteAttempt::TimedOut);
@@ -99,9 +99,9 @@ impl Commit {
         let send = |_first_or_resend| self.send(retries, &plan);
         let check = || async {
             match retries.retry_step(|| self.check_after_lost_reply(&prior_states)).await {
-                Ok(Some(verdict)) => verdict.into_attempt(()),
+                Ok(Timed::Done(verdict)) => verdict.into_attempt(()),
                 // A check that times out or fails says nothing about the write.
-                Ok(None) | Err(_) => WriteAttempt::Unknown,
+                Ok(Timed::Expired) | Err(_) => WriteAttempt::Unknown,
             }
         };
         // If the `multi` raises no version, a late copy could succeed even after a resend.
@@ -146,9 +146,9 @@ impl Commit {
         };
         let nodes: Vec<_> = self.nodes.iter().map(|(path, node)| (&**path, stat(node))).collect();
         Ok(match retries.retry_step(|| is_unchanged(&self.client, &nodes)).await? {
-            Some(true) => WriteAttempt::Applied(()),
-            Some(false) => WriteAttempt::Conflict,
-            None => WriteAttempt::TimedOut,
+            Timed::Done(true) => WriteAttempt::Applied(()),
+            Timed::Done(false) => WriteAttempt::Conflict,
+            Timed::Expired => WriteAttempt::TimedOut,
         })
     }
 

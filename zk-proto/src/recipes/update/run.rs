@@ -3,12 +3,14 @@
 //! If `change` returns an error or has nothing to write, it may have seen old data on a lagging
 //! server. So the loop rereads the node after a `sync`, and calls `change` again before it stops.
 
+use core::ops::ControlFlow::Break;
+
 use super::{Change, Effect, Found, Outcome, Reason, Update, send::Mutation};
 use crate::{
     client::Error,
     recipes::support::{
         futures::BoxFuture,
-        retry::attempts::{RetryLoop, WriteAttempt},
+        retry::attempts::{RetryLoop, Timed, WriteAttempt},
     },
     record::Stat,
 };
@@ -29,7 +31,7 @@ impl Update {
         &self,
         retries: RetryLoop<'_>,
         change: impl FnMut(Option<&Found>) -> Result<Change, E>,
-        on_not_applied: &(dyn Fn() + Sync),
+        on_not_applied: Option<&(dyn Fn() + Sync)>,
     ) -> Result<Outcome<Option<Stat>>, E> {
         let mut may_be_applied = false;
         let result = self.read_modify_write(retries, change, on_not_applied, &mut may_be_applied).await;
@@ -45,13 +47,12 @@ impl Update {
         &self,
         mut retries: RetryLoop<'_>,
         mut change: impl FnMut(Option<&Found>) -> Result<Change, E>,
-        on_not_applied: &(dyn Fn() + Sync),
+        mut on_not_applied: Option<&(dyn Fn() + Sync)>,
         may_be_applied: &mut bool,
     ) -> Result<Outcome<Option<Stat>>, E> {
         let mut read_mode = ReadMode::Plain;
         loop {
-            let Some(found) = retries.retry_step(|| self.read(read_mode)).await? else {
-                // The time limit has passed.
+            let Timed::Done(found) = retries.retry_step(|| self.read(read_mode)).await? else {
                 return Ok(Outcome::NotApplied(Reason::GaveUp));
             };
             let mutation = match change(found.as_ref()) {
@@ -67,27 +68,24 @@ impl Update {
             };
             // A retry needs no `sync`: a write that is based on old data fails as a conflict.
             read_mode = ReadMode::Plain;
-            // This write's failure proves nothing if an earlier one may have succeeded.
-            let on_not_applied = if *may_be_applied { &|| {} } else { on_not_applied };
-            let attempt = self.write(&retries, found.as_ref(), &mutation, on_not_applied).await?;
+            let mut attempt = self.write(&retries, found.as_ref(), &mutation, on_not_applied).await?;
             if matches!(attempt, WriteAttempt::Unknown) {
                 *may_be_applied = true;
-                // With `AtLeastOnce`, the caller accepts that the change may be applied twice.
-                // `backoff` returns false if the retry policy gives up.
-                if self.effect == Effect::AtLeastOnce && retries.backoff().await? {
-                    continue;
+                // The failure of a later write proves nothing now.
+                on_not_applied = None;
+                if self.effect == Effect::AtLeastOnce {
+                    // The change may be applied twice, so retry as after a conflict.
+                    attempt = WriteAttempt::Conflict;
                 }
             }
-            // Returns `None` if the loop must retry, and backs off first after a conflict.
-            if let Some(outcome) = retries.outcome_or_retry(attempt).await? {
+            if let Break(outcome) = retries.finish_attempt(attempt).await? {
                 return Ok(outcome);
             }
         }
     }
 
-    /// Reads the node after a `sync`. Returns `None` when the time limit has passed, and
-    /// `Some(None)` if the node does not exist.
-    pub(in crate::recipes) async fn read_node(&self) -> Result<Option<Option<Found>>, Error> {
+    /// Reads the node after a `sync`. A missing node is `None`.
+    pub(in crate::recipes) async fn read_node(&self) -> Result<Timed<Option<Found>>, Error> {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
         retries.retry_step(|| self.read(ReadMode::Synced)).await
     }

@@ -15,7 +15,7 @@ use crate::{
         cleanup::create_removable,
         lost_write::{self, LateWriteTracker, Verdict},
         protected::OwnNode,
-        retry::attempts::{RetryLoop, WriteAttempt},
+        retry::attempts::{RetryLoop, Timed, WriteAttempt},
         session::{ErrorClass, exists_after_sync, wait_for_session},
     },
     record::Stat,
@@ -57,7 +57,10 @@ impl CompareAndSet<'_> {
     ///
     /// If the write is rejected, calls `on_not_applied` before any back-off, so that a caller that
     /// times out meanwhile knows the result.
-    pub(super) async fn send_and_check_marker(&self, on_not_applied: &(dyn Fn() + Sync)) -> Result<Attempt, Error> {
+    pub(super) async fn send_and_check_marker(
+        &self,
+        on_not_applied: Option<&(dyn Fn() + Sync)>,
+    ) -> Result<Attempt, Error> {
         let marker = match self.update.effect {
             Effect::AtMostOnce | Effect::AtLeastOnce => None,
             Effect::ExactlyOnce => match self.retries.within_deadline(wait_for_session(&self.update.client)).await? {
@@ -77,7 +80,9 @@ impl CompareAndSet<'_> {
             Ok(Verdict::MayArriveLate(tracker)) => Ok(self.block_late_write(marker, tracker).await),
             // `send_and_check` fails only if the write was certainly not applied.
             Err(error) => {
-                on_not_applied();
+                if let Some(notify) = on_not_applied {
+                    notify();
+                }
                 if let Some(marker) = marker {
                     // The marker was not created, so dropping it must not start a delete.
                     marker.forget();
@@ -159,7 +164,10 @@ impl CompareAndSet<'_> {
                 let acl = self.update.acl.as_deref();
                 let ensured =
                     self.retries.retry_step(|| marker::ensure_parent(&self.update.client, &self.update.path, acl));
-                Ok(if ensured.await?.is_some() { WriteAttempt::NotApplied } else { WriteAttempt::TimedOut })
+                Ok(match ensured.await? {
+                    Timed::Done(()) => WriteAttempt::NotApplied,
+                    Timed::Expired => WriteAttempt::TimedOut,
+                })
             }
             // The node or its parent has changed since the read. `NoChroot` is the `NoNode` of a
             // create whose parent is the chroot.

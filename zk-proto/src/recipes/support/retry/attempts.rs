@@ -1,6 +1,10 @@
 //! Retries a write until its result is known, within the limits of a [`RetryPolicy`].
 
-use core::{future::Future, time::Duration};
+use core::{
+    future::Future,
+    ops::ControlFlow::{self, Break, Continue},
+    time::Duration,
+};
 
 use super::{RetryPolicy, backoff::throttling_backoff};
 use crate::{
@@ -24,6 +28,12 @@ pub(crate) enum WriteAttempt<T = ()> {
     TimedOut,
     /// The write may or may not have been applied.
     Unknown,
+}
+
+/// The result of a step that has a time limit.
+pub(crate) enum Timed<T> {
+    Done(T),
+    Expired,
 }
 
 /// The attempts of one operation. Every method that waits fails when the client has ended.
@@ -66,7 +76,7 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Counts a failed attempt and backs off. Returns false if the policy gives up.
-    pub(crate) async fn backoff(&mut self) -> Result<bool, Error> {
+    async fn backoff(&mut self) -> Result<bool, Error> {
         self.failures = self.failures.saturating_add(1);
         let mut random = [0; 8];
         self.client.fill_random(&mut random);
@@ -78,8 +88,7 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Retries an idempotent step until it succeeds, even across sessions. Returns `None` when the
-    /// time limit has passed.
+    /// Retries an idempotent step until it succeeds, even across sessions.
     ///
     /// # Errors
     ///
@@ -88,15 +97,15 @@ impl<'a> RetryLoop<'a> {
     pub(crate) async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
         &self,
         mut step: impl FnMut() -> F,
-    ) -> Result<Option<T>, Error> {
+    ) -> Result<Timed<T>, Error> {
         loop {
             let error = match self.within_deadline(step()).await {
                 Err(error) => error,
-                done => return done,
+                Ok(value) => return Ok(value.map_or(Timed::Expired, Timed::Done)),
             };
-            // Waits for a connection, or backs off after throttling. `None` is a timeout here too.
+            // Waits for a connection, or backs off after throttling.
             if self.within_deadline(wait_if_retryable(self.client, error)).await?.is_none() {
-                return Ok(None);
+                return Ok(Timed::Expired);
             }
         }
     }
@@ -128,19 +137,21 @@ impl<'a> RetryLoop<'a> {
         Ok(if waited.is_some() { WriteAttempt::NotApplied } else { WriteAttempt::TimedOut })
     }
 
-    /// Returns `Some` if this attempt ends the operation, even by a timeout, and `None` if the
-    /// caller must retry. Backs off first after a conflict.
-    pub(crate) async fn outcome_or_retry<T>(&mut self, attempt: WriteAttempt<T>) -> Result<Option<Outcome<T>>, Error> {
+    /// Decides whether to retry. Backs off first after a conflict.
+    pub(crate) async fn finish_attempt<T>(
+        &mut self,
+        attempt: WriteAttempt<T>,
+    ) -> Result<ControlFlow<Outcome<T>>, Error> {
         Ok(match attempt {
-            WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
-            WriteAttempt::Unknown => Some(Outcome::Unknown),
+            WriteAttempt::Applied(result) => Break(Outcome::Applied(result)),
+            WriteAttempt::Unknown => Break(Outcome::Unknown),
             // Only conflicts use up the policy's attempts.
-            WriteAttempt::NotApplied => None,
+            WriteAttempt::NotApplied => Continue(()),
             WriteAttempt::Conflict => {
                 let may_retry = self.backoff().await?;
-                if may_retry { None } else { Some(Outcome::NotApplied(Reason::GaveUp)) }
+                if may_retry { Continue(()) } else { Break(Outcome::NotApplied(Reason::GaveUp)) }
             }
-            WriteAttempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
+            WriteAttempt::TimedOut => Break(Outcome::NotApplied(Reason::GaveUp)),
         })
     }
 }
