@@ -17,8 +17,8 @@ impl<T, W: Clone> Session<T, W> {
         // So an expiry during a close counts as that close.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
         let is_lost = matches!(end, End::Expired | End::Rejected);
-        // `history` explains a lost session by its last *outage*, a time without a connection. An
-        // open link has no outage yet, so record a hangup to begin one.
+        // The report on a lost session starts from its last disconnect. If the link is still open,
+        // there is none yet, so record one first.
         if is_lost && matches!(self.phase, Phase::Ready(_)) {
             self.record_link_end(&DisconnectReason::Hangup);
         }
@@ -61,11 +61,7 @@ impl<T, W: Clone> Session<T, W> {
     pub(in crate::session) fn fail_entry(&mut self, entry: Entry<T>, error: RequestError) {
         // A frame that was kept for a resend counts towards the send queue's size.
         self.send_queue.release_kept_frame(&entry);
-        // Count the callers' writes that fail after `close`, except those that a recipe can retry.
-        let is_internal = matches!(entry.owner, Owner::Session(_));
-        if !self.may_be_retried(&entry, error) && !is_internal {
-            self.count_if_abandoned(entry.op);
-        }
+        self.count_if_abandoned_by_close(&entry, error);
         if let Some(watch) = entry.watch() {
             // Cancel the request's watch. If the server is left with a watch on that path that no
             // caller needs, remove it too.
@@ -78,6 +74,15 @@ impl<T, W: Clone> Session<T, W> {
         if let Owner::Caller { tag, .. } = entry.owner {
             self.stats.failed(entry.op, error);
             self.events.push_back(Event::Reply { tag, result: Err(error) });
+        }
+    }
+
+    /// Updates `Metrics::abandoned_writes`, which tells the program how many writes `close` has cut
+    /// off. The session's own requests do not count, nor does a write that its recipe can retry.
+    fn count_if_abandoned_by_close(&mut self, entry: &Entry<T>, error: RequestError) {
+        let is_internal = matches!(entry.owner, Owner::Session(_));
+        if !self.may_be_retried(entry, error) && !is_internal {
+            self.count_if_abandoned(entry.op);
         }
     }
 

@@ -1,12 +1,13 @@
 //! Computes until when the session is certainly alive, and the deadlines that follow from that.
 //!
 //! If a message sent at time T is answered, the server heard from the client at T or later. The
-//! reply *confirms* the session: it lasts until at least T plus the session timeout. Guards, such
-//! as held locks, count as lost a safety *margin* before that.
+//! reply *confirms* the session: it should last until T plus the session timeout. But a follower
+//! may fail before it tells the leader about the message. So guards, such as held locks, count as
+//! lost a safety *margin* earlier.
 //!
 //! Only the leader expires sessions, so a reply from a server that is cut off from the leader may
-//! prove nothing. [`ConfirmedBy`] therefore says which replies count: normally all, but none from a
-//! read-only server, unless the session exists only there.
+//! prove nothing. [`ConfirmedBy`] therefore says which replies count: normally all, but fewer or
+//! none from ClickHouse Keeper, or from a server that is overloaded or read-only.
 //!
 //! With a session timeout of 12 s and the default margin, the deadlines after the last answered
 //! message are:
@@ -146,7 +147,7 @@ impl Liveness {
     /// `SyncOrWrite` applies once the server has throttled a periodic `sync`. A successful reply
     /// may end that rule, so `handle_reply` must then see every reply.
     #[inline]
-    pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
+    pub(super) fn can_skip_reply(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent)
             && self.contact().is_some_and(|contact| contact.confirmed_by != ConfirmedBy::SyncOrWrite)
     }
@@ -205,8 +206,9 @@ impl Liveness {
         Some(self.confirmed?.plus_nanos(self.timeout_nanos.saturating_sub(self.margin_nanos)))
     }
 
-    /// Returns when a connected client loses its guards. This is `valid_until` with the margin
-    /// capped, so that a large margin cannot end guards on a healthy connection.
+    /// Returns when a connected client loses its guards. This equals `valid_until`, unless the
+    /// margin exceeds half the timeout. It is then capped, or guards could end on a healthy
+    /// connection.
     pub(super) fn connected_lapse_deadline(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout_nanos - self.capped_margin_nanos()))
     }
