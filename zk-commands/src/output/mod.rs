@@ -42,8 +42,9 @@ pub(crate) fn end_command() {
 }
 
 /// Ends the line that an earlier command has left open. Must precede all output to a file or pipe.
+/// Assumes that the coming write ends its line; a write that does not must set `Open` afterwards.
 /// On a terminal, node data never leaves a line open.
-pub(crate) fn end_open_line() -> io::Result<()> {
+pub(crate) fn begin_write() -> io::Result<()> {
     match LAST_LINE.replace(LastLine::Ended) {
         LastLine::LeftOpenByEarlierCommand => io::stdout().write_all(b"\n"),
         LastLine::Ended | LastLine::Open => Ok(()),
@@ -54,32 +55,32 @@ pub(crate) fn end_open_line() -> io::Result<()> {
 pub(crate) struct Output {
     stdout: BufWriter<Stdout>,
     is_terminal: bool,
-    json: bool,
+    is_json: bool,
 }
 
 impl Output {
     pub(crate) fn new(options: &Options) -> Self {
         let stdout = io::stdout();
-        Self { is_terminal: stdout.is_terminal(), stdout: BufWriter::new(stdout), json: options.json }
+        Self { is_terminal: stdout.is_terminal(), stdout: BufWriter::new(stdout), is_json: options.json }
     }
 
     /// Prints a result as a line of JSON or text.
     pub(crate) fn print_json_or_text(
         &mut self,
-        json: impl FnOnce() -> Value,
+        to_json: impl FnOnce() -> Value,
         text: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
-        if self.json { self.value(&json()) } else { self.line(text()) }
+        if self.is_json { self.value(&to_json()) } else { self.line(text()) }
     }
 
     /// Prints a result only if the output is JSON.
-    pub(crate) fn print_if_json(&mut self, json: impl FnOnce() -> Value) -> Result<(), Failure> {
-        if self.json { self.value(&json()) } else { Ok(()) }
+    pub(crate) fn print_if_json(&mut self, to_json: impl FnOnce() -> Value) -> Result<(), Failure> {
+        if self.is_json { self.value(&to_json()) } else { Ok(()) }
     }
 
     /// Prints a line of text, escaped if standard output is a terminal.
     pub(crate) fn line(&mut self, line: impl fmt::Display) -> Result<(), Failure> {
-        end_open_line()?;
+        begin_write()?;
         if self.is_terminal {
             return Ok(writeln!(self.stdout, "{}", escape::line(&line.to_string()))?);
         }
@@ -93,7 +94,7 @@ impl Output {
 
     /// Prints a piece of JSON.
     pub(crate) fn json(&mut self, piece: impl fmt::Display) -> Result<(), Failure> {
-        end_open_line()?;
+        begin_write()?;
         if self.is_terminal {
             return Ok(write!(self.stdout, "{}", escape::json(&piece.to_string()))?);
         }
@@ -103,7 +104,7 @@ impl Output {
     /// Prints a node's data, escaped if standard output is a terminal.
     pub(crate) fn data(&mut self, data: &[u8]) -> Result<(), Failure> {
         if !self.is_terminal {
-            end_open_line()?;
+            begin_write()?;
             if !data.ends_with(b"\n") {
                 LAST_LINE.set(LastLine::Open);
             }
@@ -123,7 +124,7 @@ impl Output {
     }
 
     pub(crate) fn is_json(&self) -> bool {
-        self.json
+        self.is_json
     }
 
     pub(crate) fn is_terminal(&self) -> bool {

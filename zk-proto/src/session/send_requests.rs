@@ -42,7 +42,7 @@ impl<T, W: Clone> Session<T, W> {
         // Any frame except credentials renews the session, and so postpones the next heartbeat.
         // That includes a frame that is already in `transmit`, such as a ping.
         let mut renews_session = transmit.has_remaining();
-        let mut unsupported = Vec::new();
+        let mut rejected = Vec::new();
         // Requests wait while watches are being restored after a reconnect (`replay`), and while
         // the link awaits its last replies before a move to another server (`leaving`).
         if ready.replay.is_none() && !ready.leaving {
@@ -50,11 +50,12 @@ impl<T, W: Clone> Session<T, W> {
             let batch_limits = ready.batch_limits(room, transmit.remaining(), limits, now);
             let Self { send_queue, auths, bundling, .. } = self;
             let may_bundle = send_queue.len() > 1 && ready.can_bundle_reads(limits);
-            // The bundler hashes reads, and borrows the watches' key for that.
+            // The bundler finds duplicate reads by their hashes. The session has one hash key,
+            // which is stored with the watches.
             let hash_key = self.watches.hash_key;
             let bundler = may_bundle.then_some(Bundler { bundling, limits, hash_key });
 
-            let on_unsupported = |entry| unsupported.push(entry);
+            let on_unsupported = |entry| rejected.push(entry);
             let on_sent = |entry: Entry<T>| match entry.owner {
                 // Replies to credentials can overtake others, so they have their own queue.
                 Owner::Session(Internal::Auth(index)) => {
@@ -76,8 +77,8 @@ impl<T, W: Clone> Session<T, W> {
                 contact.handle_requests_sent(now);
             }
         }
-        if !unsupported.is_empty() {
-            for entry in unsupported {
+        if !rejected.is_empty() {
+            for entry in rejected {
                 self.fail_entry(entry, RequestError::Server(ErrorCode::Unimplemented));
             }
         }
@@ -117,8 +118,8 @@ impl<T> Ready<T> {
     #[inline(always)]
     fn can_bundle_reads(&self, limits: &Limits) -> bool {
         let is_configured = limits.bundled_reads > 1;
-        // A malformed reply to a bundle clears `bundles_reads` for this link.
-        is_configured && self.bundles_reads && !self.unsupported.contains(OpCode::MultiRead)
+        // A malformed reply to a bundle clears `is_bundling_enabled` for this link.
+        is_configured && self.is_bundling_enabled && !self.unsupported.contains(OpCode::MultiRead)
     }
 }
 
@@ -136,7 +137,8 @@ pub(super) fn add_in_flight<T>(in_flight: &mut VecDeque<Entry<T>>, window: &mut 
 /// `Ready::position`.
 ///
 /// A *prioritized* request overtakes older ones. If request 9 is sent between 4 and 5, it gets the
-/// id 4. The duplicate does no harm, because the search ignores prioritized requests.
+/// id 4. The duplicate does no harm, because such a request cannot be withdrawn or time out, and
+/// the search ignores it.
 #[cold]
 fn inherit_previous_id<T>(in_flight: &mut VecDeque<Entry<T>>) {
     let mut newest = in_flight.iter_mut().rev();

@@ -8,8 +8,9 @@
 //! at request 3 of client 1, lose the reply. Each idle period of a client is a fault point too, at
 //! the first heartbeat after a request.
 //!
-//! A run fails if it has too many fault points, which indicates an endless retry loop. A watchdog
-//! also polls the number of steps, to detect a run that has stalled in real time.
+//! A run fails if it has too many fault points, which indicates an endless retry loop. Reads that a
+//! client repeats while it recovers from a fault do not count. A watchdog also polls the number of
+//! steps, to detect a run that has stalled in real time.
 
 mod describe;
 mod fault;
@@ -249,7 +250,7 @@ impl Recording {
     }
 
     /// Records a fault that begins now and lasts for `duration`. Its client then needs `recovery`
-    /// to reconnect and catch up.
+    /// to reconnect and catch up. This serves the report's advice, and does not affect the limits.
     pub(super) fn add_lasting_fault(&self, fault: Fault, duration: Duration, recovery: Duration) {
         let ends = self.elapsed() + duration;
         self.log().lasting_faults.push(LastingFault { fault, ends, recovered_by: ends + recovery });
@@ -283,8 +284,8 @@ impl Recording {
         log.clients.len()
     }
 
-    /// Records a client's first connect request, and returns the fault to inject there. Ignores
-    /// later ones.
+    /// Records a client's first connect request, and returns the fault to inject there. Does so
+    /// only if outages are explored, and ignores later requests.
     pub(super) fn record_first_connect(&self, client: usize, context: FaultContext) -> Option<Injection> {
         let mut log = self.log();
         if !self.records_first_connects || log.client_mut(client).has_recorded_first_connect() {
@@ -296,8 +297,8 @@ impl Recording {
     /// Adds the server's answer to a connect request to the report. Unlike `record_first_connect`,
     /// this creates no fault point.
     ///
-    /// The report shows every reconnect. It shows a first connect only for a client in a simulated
-    /// process, where that marks a start or restart.
+    /// This adds every reconnect. It adds a first connect only for a client in a simulated process,
+    /// where that marks a start or restart.
     pub(super) fn record_handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
         let client_log = log.client_mut(client);
@@ -349,8 +350,9 @@ impl Recording {
         self.add_fault_point(&mut log, client, kind, context, description)
     }
 
-    /// Returns whether the next heartbeat of a client is a fault point.
-    pub(super) fn is_next_heartbeat_fault_point(&self, client: usize) -> bool {
+    /// Returns whether the next heartbeat of a client is a fault point, provided that time passes
+    /// before it.
+    pub(super) fn may_heartbeat_be_fault_point(&self, client: usize) -> bool {
         matches!(self.log().client_mut(client).next_heartbeat, NextHeartbeat::BeginsIdlePeriod { .. })
     }
 

@@ -51,7 +51,7 @@ pub(in crate::session) struct Ready<T> {
     /// because their replies can arrive out of order.
     pub(crate) auths_in_flight: VecDeque<usize>,
     /// Whether reads may be *bundled*: combined into one `multiRead`.
-    pub(crate) bundles_reads: bool,
+    pub(crate) is_bundling_enabled: bool,
     pub(crate) send_state: SendState,
     /// Extends the pause of `PausedForBackoff` until `in_flight` is empty, because the server may
     /// throttle further `setWatches` in flight.
@@ -129,7 +129,7 @@ impl<T> Ready<T> {
             // With ZooKeeper, only trying an operation shows whether it is supported. Until then,
             // it is `unproven`. ClickHouse Keeper lists its features, so nothing is unproven there.
             gate: Gate::new(if handshake.is_keeper_like { OpSet::EMPTY } else { learnt.unproven }),
-            bundles_reads: true,
+            is_bundling_enabled: true,
             pause_until_drained: false,
             send_state: if handshake.is_keeper_like { SendState::FeatureQueryDue } else { SendState::Running },
             has_replied: false,

@@ -55,7 +55,7 @@ impl<T, W: Clone> Session<T, W> {
         if may_be_caused_by_bundling(header.err) {
             if is_trial {
                 // No bundle has worked on this link, so send no more.
-                ready.bundles_reads = false;
+                ready.is_bundling_enabled = false;
             }
             // The bundle's size may be the cause, so this makes the next ones smaller.
             self.bundling.note_lost_bundle();
@@ -86,7 +86,7 @@ impl<T, W: Clone> Session<T, W> {
             let is_malformed = result.is_none();
             if is_malformed {
                 let Phase::Ready(ready) = &mut self.phase else { break };
-                ready.bundles_reads = false;
+                ready.is_bundling_enabled = false;
                 if self.can_resend_in_order(remaining_count) {
                     self.requeue_singly(read, remaining_count);
                     break;

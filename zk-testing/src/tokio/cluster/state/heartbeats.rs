@@ -41,7 +41,7 @@ impl ClusterState {
         let is_paused_or_slow = self.is_paused || peer.lifecycle.is_halted() || !self.delay.is_zero();
         // `explore` can inject a fault only at a heartbeat that is really sent.
         let is_fault_point =
-            self.recording.as_ref().is_some_and(|recording| recording.is_next_heartbeat_fault_point(peer.number));
+            self.recording.as_ref().is_some_and(|recording| recording.may_heartbeat_be_fault_point(peer.number));
         let is_idle = self.connections.get(&client.connection).is_some_and(|connection| connection.link.is_idle());
         if is_paused_or_slow || is_fault_point || !is_idle {
             return Heartbeats::Required;
