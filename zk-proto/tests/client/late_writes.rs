@@ -122,6 +122,39 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
     }
 }
 
+/// The resend has created the holder's node, so the late create adds a second one.
+#[test]
+fn the_duplicate_from_a_late_create_is_deleted_while_the_lock_is_held() {
+    for new_lock in [prefixed_lock, |client: &Client| Lock::new(client, "/l").unwrap()] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/l", b"").await.unwrap();
+
+            let held = with_late_write(&env, OpCode::Create2, new_lock(&env.client).acquire()).await.unwrap();
+
+            assert_eq!(env.ephemerals(), [held.path()]);
+            assert_eq!(env.sent_count(OpCode::Delete), 1);
+        });
+    }
+}
+
+/// No server stalled while the lock's create was lost, so a later stall cannot deliver it.
+#[test]
+fn a_stall_after_a_resent_create_starts_no_search_for_a_duplicate() {
+    run_with_short_session(async |env| {
+        env.disconnect_at_next(OpCode::Create2, Lost::Request);
+        let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        env.disconnect_at_next(OpCode::SetData, Lost::RequestHeldByStall);
+        assert_eq!(env.client.set_data("/", b"").await, Err(Error::Lost));
+        env.wait_for_retries().await;
+
+        held.release().await.unwrap();
+        let sent = env.requests().len();
+        env.sleep_ms(60_000).await;
+
+        assert_eq!(env.requests().len(), sent);
+    });
+}
+
 // Work queues
 
 /// If the late delete of `nack` removed the next worker's claim, that worker could not acknowledge
@@ -396,6 +429,49 @@ fn a_kept_node_adopts_its_late_create_after_a_conflict() {
 /// Lets a recipe's background task send its first request.
 async fn let_task_start(env: &TestEnv) {
     env.sleep_ms(1).await;
+}
+
+// Idempotent calls
+
+/// The resend fails on another client's node, which is deleted before the late create arrives.
+#[test]
+fn an_idempotent_create_succeeds_if_only_its_late_copy_is_applied() {
+    run_with_short_session(async |env| {
+        env.other_client.create("/a", b"theirs").await.unwrap();
+        let create = env.client.create("/a", b"ours").idempotent().into_future();
+        let delete = async {
+            env.sleep_ms(STALL_MS / 2).await;
+            env.other_client.delete("/a").await.unwrap();
+        };
+
+        let (created, ()) = with_late_write(&env, OpCode::Create2, zip(create, delete)).await;
+
+        assert_eq!(env.other_client.get_data("/a").await, Ok(("ours".into(), created.unwrap().1)));
+    });
+}
+
+/// With that `Stat`, the caller's next conditional write would replace data that it has never read.
+#[test]
+fn an_idempotent_set_does_not_return_the_stat_of_another_clients_write() {
+    let overwrite = vec![Op::set_data("/a", b"theirs", None)];
+    let recreate = vec![Op::delete("/a", None), Op::create("/a", b"ours")];
+    for ops in [overwrite, recreate] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/a", b"").await.unwrap();
+            env.disconnect_at_next(OpCode::SetData, Lost::RequestHeldByStall);
+            let set = env.client.set_data("/a", b"ours").idempotent().into_future();
+            let write_after_resend = async {
+                env.sleep_ms(STALL_MS / 2).await;
+                let resent = env.other_client.exists("/a").await.unwrap().unwrap();
+                env.other_client.multi().ops(ops).await.unwrap();
+                resent
+            };
+
+            let (returned, resent) = zip(set, write_after_resend).await;
+
+            assert_eq!(returned, Ok(resent));
+        });
+    }
 }
 
 // Updates of a value

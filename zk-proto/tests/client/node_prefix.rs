@@ -1,8 +1,9 @@
-//! Concurrent acquires of one client on a lock with `node_prefix`.
+//! Locks with `node_prefix`.
 //!
 //! A lock node's name normally identifies the acquire that created it. With `node_prefix`, it is
 //! only a fixed prefix and a sequence number. An acquire that searches for its node, after a lost
-//! reply or a cancellation, must still not take or delete the node of another acquire.
+//! reply or a cancellation, must still not take or delete the node of another acquire. And once
+//! the lock's parent is recreated, another contender can get the same name.
 
 use crate::{late_writes::prefixed_lock, prelude::*};
 
@@ -147,5 +148,46 @@ fn an_acquire_that_is_cancelled_before_the_driver_runs_writes_nothing() {
         env.wait_for_retries().await;
 
         assert_eq!(env.zxid(), before);
+    });
+}
+
+#[test]
+fn the_check_of_a_lost_guard_fails_although_the_next_holder_has_its_name() {
+    run(async |env| {
+        let lost = prefixed_lock(&env.client).acquire().await.unwrap();
+        env.while_disconnected(async { env.expire(&env.client) }).await;
+        assert_eq!(lost.lost().await, Loss::SessionOver);
+        env.other_client.delete("/l").await.unwrap();
+        let next = prefixed_lock(&env.other_client).acquire().await.unwrap();
+        assert_eq!(next.path(), lost.path());
+
+        let written = env.client.multi().op(lost.check()).create("/x", b"").await;
+
+        assert_eq!(written.unwrap_err().code(), Some(ErrorCode::NoNode));
+    });
+}
+
+#[test]
+fn a_waiter_does_not_mistake_the_holders_node_for_its_own_of_that_name() {
+    run(async |env| {
+        let first = prefixed_lock(&env.other_client).acquire().await.unwrap();
+        let waiting = env.spawn(start_acquire(&env).await);
+        env.wait_for_retries().await;
+        let holder = env.while_disconnected(async {
+            first.release().await.unwrap();
+            assert_eq!(env.ephemerals(), ["/l/n_0000000001"]);
+            delete_recursive(&env.other_client, "/l").await.unwrap();
+            let lock = prefixed_lock(&env.other_client);
+            lock.acquire().await.unwrap().release().await.unwrap();
+            lock.acquire().await.unwrap()
+        });
+        let holder = holder.await;
+        assert_eq!(holder.path(), "/l/n_0000000001");
+
+        env.wait_for_retries().await;
+
+        assert!(!waiting.is_finished(), "two clients have acquired the lock");
+        holder.release().await.unwrap();
+        assert_eq!(waiting.await.path(), "/l/n_0000000002");
     });
 }

@@ -78,6 +78,41 @@ fn a_lock_on_a_new_path_costs_three_round_trips() {
 }
 
 #[test]
+fn a_free_lease_costs_one_read_of_a_stored_maximum() {
+    run(async |env| {
+        env.other_client.create("/max", &2_i32.to_be_bytes()).await.unwrap();
+        ensure_path(&env.other_client, "/a/leases", None).await.unwrap();
+
+        let _lease = Semaphore::new(&env.client, "/a", Maximum::Node("/max".into())).unwrap().acquire().await.unwrap();
+
+        assert_eq!(env.requests().iter().filter(|request| request.path.as_deref() == Some("/max")).count(), 1);
+    });
+}
+
+/// This driver has no clock, like an event loop that does not call `Driver::set_clock`.
+#[test]
+fn a_lock_is_not_held_if_its_replies_took_a_whole_session_timeout() {
+    let (mut server, client) = ScriptedServer::connected();
+    let lock = Lock::new(&client, "/lock").unwrap();
+    let mut acquire = server.start(lock.acquire());
+    let path = format!("{}0000000000", server.requests[0].path);
+    // Events keep the connection open, but do not show that the server hears the client.
+    for _ in 0..TIMEOUT.as_secs() {
+        server.advance(SECOND);
+        server.fire_watch(EventType::NodeDataChanged, "/other");
+    }
+
+    server.answer(&create_reply(&path, 42));
+    server.answer(&children_reply(&[zk_proto::path::name(&path)]));
+
+    let guard = acquire.result().unwrap();
+    assert!(client.state().is_connected());
+    assert_ne!(guard.status(), LockStatus::Held);
+    server.run_until_idle();
+    assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
+}
+
+#[test]
 fn creating_parents_with_an_ended_client_fails() {
     let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
     let (mut server, client) = ScriptedServer::connected_with(builder);

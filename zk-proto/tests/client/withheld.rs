@@ -45,6 +45,25 @@ fn a_worker_takes_an_item_that_was_put_while_hidden() {
 }
 
 #[test]
+fn a_worker_forgets_a_cached_item_that_was_deleted_while_hidden() {
+    for configure in [|queue| queue, |queue: WorkQueue| queue.divert_after(5)] {
+        run(async |env| {
+            let queue = configure(WorkQueue::new(&env.client, "/a").unwrap().keep_list_above(0));
+            assert_eq!(queue.put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
+            // The second take caches the child list.
+            for _ in 0..2 {
+                assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
+            }
+            let last = format!("/a/entries/{}", env.children("/a/entries")[0]);
+            env.other_client.set_acl(&last, &[Acl::anyone(Perms::ADMIN)]).await.unwrap();
+            env.other_client.delete(&last).await.unwrap();
+
+            assert!(queue.try_take().await.unwrap().is_none());
+        });
+    }
+}
+
+#[test]
 fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
     run_on_3_8_and_3_9(async |env| {
         let [consumer, producer] =

@@ -15,22 +15,25 @@ async fn revoke_rival_then_lose_lock(env: TestEnv, new_lock: fn(&Client) -> Lock
     assert!(env.retry_once(async || ours.try_acquire().await).await.is_none());
     assert_eq!(env.retry_once(async || ours.participants().await).await[0].path, rival.path());
     assert!(env.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
-    let revoke_and_release = async {
+    let rival_path = rival.path().to_owned();
+    let rival_token = rival.fencing_token();
+    // In a task of its own, the rival continues only if the revocation wakes it.
+    let _release = env.spawn(async move {
+        rival.revoked().await;
+        rival.release().await.unwrap();
+    });
+    let revoke_rival = async {
         // Let our `acquire` below get past its fault and join the queue.
         env.wait_for_retries().await;
-        let request_revoke = async || match revoke(&env.client, rival.path()).await {
+        let request_revoke = async || match revoke(&env.client, &rival_path).await {
             // In these runs, a write reaches the server even if its connection is lost. So the
             // rival gets the revocation in spite of the error.
             Err(Error::Lost) => Ok(()),
             result => result,
         };
         env.retry_once(request_revoke).await;
-        rival.revoked().await;
-        let token = rival.fencing_token();
-        rival.release().await.unwrap();
-        token
     };
-    let (held, rival_token) = zip(env.retry_once(async || ours.acquire().await), revoke_and_release).await;
+    let (held, ()) = zip(env.retry_once(async || ours.acquire().await), revoke_rival).await;
     assert!(held.fencing_token() > rival_token);
     env.delete_holder_node(held.path()).await;
     assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
@@ -122,6 +125,24 @@ fn a_multi_lock_reports_a_loss_and_releases_its_other_lock() {
         env.ok_unless_injected(all.release().await);
         // This would hang if the release had left our node of `/a` behind.
         drop(MultiLock::new(&env.other_client, ["/a", "/b"]).unwrap().acquire().await.unwrap());
+    });
+}
+
+#[test]
+fn a_multi_lock_starts_over_if_it_loses_a_lock_as_it_gets_the_last_one() {
+    run(async |env| {
+        let both = MultiLock::new(&env.client, ["/a", "/b"]).unwrap();
+        let mut acquire = Box::pin(both.acquire());
+        while env.children("/b").is_empty() {
+            assert!(poll_once(&mut acquire).await.is_none());
+            env.sleep_ms(1).await;
+        }
+        env.delete_holder_node(&format!("/a/{}", env.children("/a")[0])).await;
+
+        let held = acquire.await.unwrap();
+
+        assert_eq!(Vec::from_iter(held.iter().map(|(_, guard)| guard.status())), [LockStatus::Held; 2]);
+        assert_eq!(env.ephemerals().len(), 2);
     });
 }
 

@@ -154,6 +154,21 @@ fn an_answered_call_costs_one_request_and_names_its_node_as_curator_does() {
 }
 
 #[test]
+fn a_refused_call_does_not_search_for_its_node() {
+    for code in [ErrorCode::NodeExists, ErrorCode::NoAuth, ErrorCode::QuotaExceeded] {
+        run(async |env| {
+            env.refuse_all(&[OpCode::Create2], code);
+
+            let created = create_slot(&env.client).await;
+            env.wait_for_retries().await;
+
+            assert_eq!(created, Err(Error::Server(code)));
+            assert_eq!(env.requests().len(), 1, "{code:?}");
+        });
+    }
+}
+
+#[test]
 fn missing_nodes_are_reported_or_created_as_for_a_plain_create() {
     run(async |env| {
         let client = env.client.chroot("/app").unwrap();

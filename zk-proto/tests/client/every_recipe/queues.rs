@@ -335,3 +335,23 @@ fn an_item_is_removed_by_its_id() {
         assert_eq!(env.children("/a"), [""; 0]);
     });
 }
+
+#[test]
+fn a_take_continues_in_the_next_session_with_or_without_a_cached_list() {
+    for keep_list_above in [0, 100] {
+        run(async |env| {
+            let queue = Queue::new(&env.client, "/a").unwrap().keep_list_above(keep_list_above);
+            for data in [b"1", b"2"] {
+                assert_eq!(queue.put(data).await, Ok(Put::Done));
+            }
+            // The first take finds out whether the queue is long enough for a cached list.
+            env.expect_item(queue.take().await.unwrap(), "1");
+            env.disconnect_at_next(OpCode::GetData, Lost::RequestAndSession);
+
+            let taken = queue.take().await.unwrap();
+
+            assert!(taken.is_certain() && env.has_lost_session());
+            env.expect_item(taken, "2");
+        });
+    }
+}

@@ -77,6 +77,29 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
     });
 }
 
+/// Unlike a disconnect, this doubt wakes none of the waiter's own requests or watches.
+#[test]
+fn an_acquire_warns_when_refused_reads_put_the_guard_ahead_in_doubt() {
+    record_recipes(async |env, recorder| {
+        let lock = Lock::new(&env.client, "/a").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let mut waiters = Vec::new();
+        for lock in [Lock::new(&env.other_client, "/app/a").unwrap(), lock] {
+            waiters.push(env.spawn(async move { lock.acquire().await }));
+            env.sleep_ms(1).await;
+        }
+
+        // The write makes the holder read its node again.
+        env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
+        env.client.set_data(held.path(), b"").await.unwrap();
+        assert!(matches!(held.changed(LockStatus::Held).await, LockStatus::InDoubt { .. }));
+        env.clear_fault_filter();
+        env.sleep_ms(SESSION_MILLIS + 1).await;
+
+        assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning("/app/a")]);
+    });
+}
+
 /// Checks that an old guard causes no warning once its node is deleted, because it blocks no
 /// acquire any more. `end_guard` runs while the holder is offline, and must lead to that deletion.
 fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<LockGuard>)) {

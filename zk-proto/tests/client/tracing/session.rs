@@ -108,6 +108,22 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
 }
 
 #[test]
+fn an_undeleted_receipt_is_traced_with_its_path() {
+    with_recorder(Recorder::default(), |recorder| {
+        run(async |env| {
+            env.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
+
+            assert_eq!(Queue::new(&env.client, "/q").unwrap().exact().put(b"item").await, Ok(Put::Done));
+            env.wait_for_retries().await;
+
+            let receipt = &env.ephemerals()[0];
+            let warning = format!("WARN could not delete a node; retrying path={receipt:?} error=permission missing");
+            assert_eq!(recorder.take_matching("could not delete"), [warning]);
+        });
+    });
+}
+
+#[test]
 fn too_many_ephemeral_nodes_are_traced_once() {
     with_recorder(Recorder::default(), |recorder| {
         let (mut server, client) = ScriptedServer::connected();
