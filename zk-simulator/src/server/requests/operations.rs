@@ -58,12 +58,15 @@ pub(crate) fn is_write_or_sync(op: OpCode) -> bool {
 mod tests {
     use zk_proto::{
         code::{CreateMode, ErrorCode},
-        record::{AuthPacket, CheckVersionRequest, MultiEntry, MultiHeader, MultiOp, MultiRequest},
+        record::{AuthPacket, CheckVersionRequest, GetSaslRequest, MultiEntry, MultiHeader, MultiOp, MultiRequest},
         wire::Secret,
     };
 
     use super::*;
-    use crate::server::testing::{Harness, NO_BODY, create, text};
+    use crate::server::{
+        ConnectionId,
+        testing::{Frame, Harness, NO_BODY, create, text},
+    };
 
     #[test]
     fn each_release_supports_its_own_operations_and_those_of_earlier_ones() {
@@ -107,19 +110,29 @@ mod tests {
         }
     }
 
-    /// Sends the operation without a body. It may fail as malformed, but not as `Unimplemented`.
+    /// Only SASL gets a body, because every server disconnects if the token is missing.
+    fn send(harness: &mut Harness, connection: ConnectionId, op: OpCode) -> Vec<Frame> {
+        match op {
+            OpCode::Sasl => harness.exchange(connection, op, &GetSaslRequest { token: Secret::from("") }),
+            _ => harness.exchange(connection, op, &NO_BODY),
+        }
+    }
+
+    /// The server must answer, and stay connected. It may find the request malformed.
     fn assert_supported(version: Version, op: OpCode) {
         let mut harness = Harness::with(|options| options.version = version);
         let connection = harness.connect();
-        let replies = harness.exchange(connection, op, &NO_BODY);
-        assert!(replies.iter().all(|reply| reply.header.err != ErrorCode::Unimplemented), "{op} on {version:?}");
+        let replies = send(&mut harness, connection, op);
+        let [reply] = &replies[..] else { panic!("{op} on {version:?} got {replies:?}") };
+        assert_ne!(reply.header.err, ErrorCode::Unimplemented, "{op} on {version:?}");
+        assert!(!harness.wants_close(connection), "{op} on {version:?}");
     }
 
     /// ZooKeeper replies `Unimplemented` and disconnects. Keeper disconnects without a reply.
     fn assert_unsupported(version: Version, op: OpCode) {
         let mut harness = Harness::with(|options| options.version = version);
         let connection = harness.connect();
-        let replies = harness.exchange(connection, op, &NO_BODY);
+        let replies = send(&mut harness, connection, op);
         if version == Version::Keeper {
             assert!(replies.is_empty(), "{op} on {version:?}");
         } else {
