@@ -205,7 +205,7 @@ fn test_name(setting: Setting, group: &Group, scenario: &Scenario) -> String {
 }
 
 fn unsupported_reason(setting: Setting, group: &Group, scenario: &Scenario) -> Option<&'static str> {
-    group.needs.iter().chain(scenario.needs).find_map(|need| need.unsupported_reason(setting))
+    group.needs.iter().chain(scenario.needs).find_map(|need| need.unsupported_reason(setting.kind()))
 }
 
 fn trial<A: Adapter>(

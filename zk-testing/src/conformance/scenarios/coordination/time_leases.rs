@@ -14,7 +14,7 @@ use zk_proto::{
     recipes::{Leased, MultiTimeLease, TimeLease},
 };
 
-use crate::conformance::{TestContext, losing_replies, with_timeout};
+use crate::conformance::{TestContext, assert_persistent, losing_replies, with_timeout};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -72,10 +72,10 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
     let clock = Clock::default();
     assert_eq!(with_timeout(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained_until(1));
 
-    let (data, stat) = client.get_data("/leases/job/lease_holder").await.unwrap();
+    let (data, _) = client.get_data("/leases/job/lease_holder").await.unwrap();
     let expected = br#"{"version": 1, "holder": "host-7", "end": "2001-09-09T02:46:40"}"#;
     assert_eq!(data, expected.as_slice());
-    assert_eq!(stat.ephemeral_owner.0, 0, "the lease's node must be persistent");
+    assert_persistent(&context, &client, &["/leases/job/lease_holder"]).await;
     // `try_obtain` takes a lock below the same parent. That lock's node must be gone again.
     let children = client.get_children("/leases/job").await.unwrap().0;
     assert_eq!(children.iter().collect::<Vec<_>>(), ["lease_holder"], "the lock is released");

@@ -1,13 +1,13 @@
 //! Conformance scenarios for servers that do not support some operations: old ZooKeeper releases,
 //! and ClickHouse Keeper. The client must detect that without failing any of the caller's requests.
 //!
-//! The first two scenarios use the suite's server, and must pass whatever its version. The others
-//! start an imitation of Keeper.
+//! The first two scenarios use the suite's server, whatever its version, and an imitation of 3.4.
+//! The others start an imitation of Keeper.
 
 use std::time::Duration;
 
 use zk_proto::{
-    client::Error,
+    client::{Client, Error},
     code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
     recipes::TreeCache,
     request::{Create2, Op, ReadResult},
@@ -15,18 +15,41 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, with_timeout},
+    conformance::{Need, TestContext, poll_once, wait_for_resume, with_timeout},
     server::Version,
 };
 
 /// How often a scenario repeats, because the timing of its requests varies. Each repetition uses a
 /// new client, which detects the server's capabilities anew. The exact number does not matter.
-const CLIENTS: usize = 40;
+const CLIENTS: u64 = 40;
+
+/// Runs `requests` on new clients, and asserts that 3.4 refuses `op` once for each, with a
+/// disconnect. A client of any other server must stay connected.
+async fn detect_by(context: &TestContext, op: OpCode, requests: impl AsyncFn(&Client)) {
+    let old = TestServer::builder().version(Version::V3_4).start().unwrap();
+    let is_suite_server_old = !context.supports(Need::NoDisconnectOnUnsupportedOp);
+    for (servers, refuses) in [(context.servers(), is_suite_server_old), (old.connect_string(), true)] {
+        for _ in 0..CLIENTS {
+            // `context.connect` would detect the capabilities beforehand.
+            let client = with_timeout(context.builder(&servers).connect()).await.unwrap();
+            let mut states = client.states();
+            assert!(states.next().await.unwrap().is_connected());
+
+            requests(&client).await;
+            if refuses {
+                wait_for_resume(&mut states).await;
+                requests(&client).await;
+            }
+
+            assert!(poll_once(states.next()).is_pending(), "a needless disconnect from {servers}");
+            with_timeout(client.close()).await;
+        }
+    }
+    assert_eq!(old.requests().get(&op), Some(&CLIENTS), "each client tries {op} once");
+}
 
 pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestContext) {
-    for _ in 0..CLIENTS {
-        let client = context.connect(&context.servers()).await;
-
+    detect_by(&context, OpCode::Create2, async |client| {
         // The create uses `create2`, on which a server before 3.5 disconnects. The requests that
         // are pipelined around it must still succeed, in order.
         let before = client.get_data("/").send();
@@ -39,21 +62,20 @@ pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestC
         let (children, _) = with_timeout(after).await.unwrap();
         assert!(children.iter().any(|child| path.ends_with(child)), "the child list lacks the new node");
         with_timeout(written).await.unwrap();
-        with_timeout(client.close()).await;
-    }
+    })
+    .await;
 }
 
 pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context: TestContext) {
-    for _ in 0..CLIENTS {
-        let client = context.connect(&context.servers()).await;
+    detect_by(&context, OpCode::RemoveWatches, async |client| {
         let (_, _, watcher) = client.get_data("/").watch().await.unwrap();
 
         // This sends `removeWatches`, which a server before 3.5 does not support.
         drop(watcher);
 
         assert!(with_timeout(client.exists("/").send()).await.unwrap().is_some());
-        with_timeout(client.close()).await;
-    }
+    })
+    .await;
 }
 
 fn start_keeper() -> TestServer {

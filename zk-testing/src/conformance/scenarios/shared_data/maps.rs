@@ -2,7 +2,6 @@
 //! them.
 
 use zk_proto::{
-    SessionId,
     acl::Perms,
     client::{Client, Error},
     code::ErrorCode,
@@ -10,7 +9,9 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, losing_replies, wait_for_snapshot, wait_until, with_timeout};
+use crate::conformance::{
+    TestContext, assert_persistent, child_names, losing_replies, wait_for_snapshot, wait_until, with_timeout,
+};
 
 type Strings = SharedMap<Utf8>;
 type View = SharedMapView<String>;
@@ -119,10 +120,16 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     assert_eq!(child_names(&client, "/settings").await, ["a"]);
     assert!(with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
-    // The node of "a" must be persistent. If it were a container, the server would delete it, and
-    // this entry with it, once "a/b" is removed.
-    let stat = client.exists("/settings/a").await.unwrap().unwrap();
-    assert_eq!(stat.ephemeral_owner, SessionId(0));
+
+    // Unlike "a", "d" is a parent before it is an entry. If either were a container, the server
+    // would delete the entry after its last child.
+    for key in ["d/e", "d"] {
+        set(&map, key, "x").await;
+    }
+    for key in ["a/b", "d/e"] {
+        assert!(with_timeout(map.remove(key)).await.unwrap().applied().is_some(), "{key}");
+    }
+    assert_persistent(&context, &client, &["/settings/a", "/settings/d"]).await;
 }
 
 pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {

@@ -8,14 +8,13 @@
 use std::time::Duration;
 
 use zk_proto::{
-    SessionId,
     client::Client,
     code::{ErrorCode, OpCode},
     recipes::{Delivery, IdQueue, LockStatus, Loss, Put, Settled, WorkLayout, WorkQueue},
     session::State,
 };
 
-use crate::conformance::{TestContext, child_names, is_suspended, wait_for_state, with_timeout};
+use crate::conformance::{TestContext, assert_persistent, child_names, is_suspended, wait_for_state, with_timeout};
 
 const LAYOUTS: [WorkLayout; 4] =
     [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
@@ -66,11 +65,11 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     assert_eq!(child_names(&client, "/kazoo/taken").await, ["entry-003-0000000000"]);
     assert_eq!(delivery.item().priority(), Some(3));
     assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
-    for path in ["/kazoo", "/kazoo/entries", "/kazoo/taken"] {
-        let owner = client.exists(path).await.unwrap().expect("it is there").ephemeral_owner;
-        // A waiting kazoo worker fails if one of these nodes is deleted.
-        assert_eq!(owner, SessionId(0), "{path} must be persistent");
-    }
+    // A waiting kazoo worker fails if the server deletes one of these nodes.
+    assert_persistent(&context, &client, &["/kazoo/entries", "/kazoo/taken"]).await;
+    client.delete("/kazoo/entries").await.unwrap();
+    client.delete("/kazoo/taken").await.unwrap();
+    assert_persistent(&context, &client, &["/kazoo"]).await;
 
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
     // Setting the layout again must not reset the path of the claims.
