@@ -184,6 +184,7 @@ define_scenarios! {
     old_servers: Adapter {
         detecting_an_old_server_by_a_create_loses_no_request,
         detecting_an_old_server_by_a_watch_removal_loses_no_request,
+        detecting_an_old_server_takes_one_refusal needs [InMemoryServer],
         a_tree_is_followed_though_events_do_not_name_the_node needs [InMemoryServer],
         containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [InMemoryServer],
         a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],

@@ -1,8 +1,8 @@
 //! Conformance scenarios for servers that do not support some operations: old ZooKeeper releases,
 //! and ClickHouse Keeper. The client must detect that without failing any of the caller's requests.
 //!
-//! The first two scenarios use the suite's server, whatever its version, and an imitation of 3.4.
-//! The others start an imitation of Keeper.
+//! The first two scenarios use the suite's server, and must pass whatever its version. The others
+//! start an imitation of 3.4 or Keeper.
 
 use std::time::Duration;
 
@@ -23,59 +23,69 @@ use crate::{
 /// new client, which detects the server's capabilities anew. The exact number does not matter.
 const CLIENTS: u64 = 40;
 
-/// Runs `requests` on new clients, and asserts that 3.4 refuses `op` once for each, with a
-/// disconnect. A client of any other server must stay connected.
-async fn detect_by(context: &TestContext, op: OpCode, requests: impl AsyncFn(&Client)) {
-    let old = TestServer::builder().version(Version::V3_4).start().unwrap();
-    let is_suite_server_old = !context.supports(Need::NoDisconnectOnUnsupportedOp);
-    for (servers, refuses) in [(context.servers(), is_suite_server_old), (old.connect_string(), true)] {
-        for _ in 0..CLIENTS {
-            // `context.connect` would detect the capabilities beforehand.
-            let client = with_timeout(context.builder(&servers).connect()).await.unwrap();
-            let mut states = client.states();
-            assert!(states.next().await.unwrap().is_connected());
-
-            requests(&client).await;
-            if refuses {
-                wait_for_resume(&mut states).await;
-                requests(&client).await;
-            }
-
-            assert!(poll_once(states.next()).is_pending(), "a needless disconnect from {servers}");
-            with_timeout(client.close()).await;
-        }
-    }
-    assert_eq!(old.requests().get(&op), Some(&CLIENTS), "each client tries {op} once");
-}
-
 pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestContext) {
-    detect_by(&context, OpCode::Create2, async |client| {
-        // The create uses `create2`, on which a server before 3.5 disconnects. The requests that
-        // are pipelined around it must still succeed, in order.
-        let before = client.get_data("/").send();
-        let created = client.create("/node-", b"").sequential().send();
-        let after = client.get_children("/").send();
-        let written = client.set_data("/", b"").send();
-
-        with_timeout(before).await.unwrap();
-        let (path, _) = with_timeout(created).await.unwrap();
-        let (children, _) = with_timeout(after).await.unwrap();
-        assert!(children.iter().any(|child| path.ends_with(child)), "the child list lacks the new node");
-        with_timeout(written).await.unwrap();
-    })
-    .await;
+    let refuses = !context.supports(Need::NoDisconnectOnUnsupportedOp);
+    check_detection(&context, &context.servers(), refuses, create_among_other_requests).await;
 }
 
 pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context: TestContext) {
-    detect_by(&context, OpCode::RemoveWatches, async |client| {
-        let (_, _, watcher) = client.get_data("/").watch().await.unwrap();
+    let refuses = !context.supports(Need::NoDisconnectOnUnsupportedOp);
+    check_detection(&context, &context.servers(), refuses, remove_watch_and_read).await;
+}
 
-        // This sends `removeWatches`, which a server before 3.5 does not support.
-        drop(watcher);
+pub async fn detecting_an_old_server_takes_one_refusal(context: TestContext) {
+    let server = TestServer::builder().version(Version::V3_4).start().unwrap();
 
-        assert!(with_timeout(client.exists("/").send()).await.unwrap().is_some());
-    })
-    .await;
+    check_detection(&context, &server.connect_string(), true, create_among_other_requests).await;
+    check_detection(&context, &server.connect_string(), true, remove_watch_and_read).await;
+
+    for op in [OpCode::Create2, OpCode::RemoveWatches] {
+        assert_eq!(server.requests().get(&op), Some(&CLIENTS), "{op}");
+    }
+}
+
+/// Runs `requests` on new clients. If the server `refuses` one of them, each client must lose its
+/// connection exactly once, and otherwise never.
+async fn check_detection(context: &TestContext, servers: &str, refuses: bool, requests: impl AsyncFn(&Client)) {
+    for _ in 0..CLIENTS {
+        // `context.connect` would detect the capabilities beforehand.
+        let client = with_timeout(context.builder(servers).connect()).await.unwrap();
+        let mut states = client.states();
+        assert!(states.next().await.unwrap().is_connected());
+
+        requests(&client).await;
+        if refuses {
+            wait_for_resume(&mut states).await;
+            requests(&client).await;
+        }
+
+        assert!(poll_once(states.next()).is_pending(), "a needless disconnect");
+        with_timeout(client.close()).await;
+    }
+}
+
+/// The create uses `create2`, on which a server before 3.5 disconnects. The requests that are
+/// pipelined around it must still succeed, in order.
+async fn create_among_other_requests(client: &Client) {
+    let before = client.get_data("/").send();
+    let created = client.create("/node-", b"").sequential().send();
+    let after = client.get_children("/").send();
+    let written = client.set_data("/", b"").send();
+
+    with_timeout(before).await.unwrap();
+    let (path, _) = with_timeout(created).await.unwrap();
+    let (children, _) = with_timeout(after).await.unwrap();
+    assert!(children.iter().any(|child| path.ends_with(child)), "the child list lacks the new node");
+    with_timeout(written).await.unwrap();
+}
+
+async fn remove_watch_and_read(client: &Client) {
+    let (_, _, watcher) = client.get_data("/").watch().await.unwrap();
+
+    // This sends `removeWatches`, which a server before 3.5 does not support.
+    drop(watcher);
+
+    assert!(with_timeout(client.exists("/").send()).await.unwrap().is_some());
 }
 
 fn start_keeper() -> TestServer {
