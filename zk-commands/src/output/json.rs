@@ -20,9 +20,7 @@ pub(crate) fn put_data(object: &mut Map<String, Value>, data: Option<&[u8]>) {
 pub(crate) fn data(object: &Map<String, Value>) -> Result<Option<Vec<u8>>, &'static str> {
     match (object.get("data"), object.get("base64")) {
         (Some(Value::String(text)), None) => Ok(Some(text.as_bytes().to_vec())),
-        (None, Some(Value::String(text))) => {
-            BASE64_STANDARD.decode(text).map(Some).map_err(|_| "\"base64\" is not valid Base64")
-        }
+        (None, Some(Value::String(text))) => BASE64_STANDARD.decode(text).map(Some).map_err(|_| "bad base64"),
         (None | Some(Value::Null), None) => Ok(None),
         (Some(_), Some(_)) => Err("either \"data\" or \"base64\", not both"),
         (_, Some(_)) => Err("\"base64\" must be a string"),

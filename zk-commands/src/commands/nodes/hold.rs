@@ -99,9 +99,9 @@ fn print_states_until_end(session: &Session, path: &str) -> Result<(), Failure> 
             }
             State::Suspended { cause, .. } => {
                 is_disconnected = true;
-                note(format_args!("zk: disconnected ({cause}), {path} is there until the session expires"));
+                note(format_args!("zk: cut off from the server ({cause}), {path} is there until the session expires"));
             }
-            State::PresumedLost => note(format_args!("zk: still disconnected, {path} may be gone")),
+            State::PresumedLost => note(format_args!("zk: still cut off, {path} may be gone")),
             State::Ended(End::Closed) => {}
             State::Ended(end) => return Err(node_deleted_failure(session, path, end)),
         }

@@ -107,7 +107,11 @@ fn a_lost_connection_is_reported_and_the_node_stays() {
 
     server.cut_connections();
 
-    assert!(holder.stderr_line().starts_with("zk: disconnected (connection closed or refused), /a is there until"));
+    assert!(
+        holder
+            .stderr_line()
+            .starts_with("zk: cut off from the server (connection closed or refused), /a is there until")
+    );
     let again = holder.stderr_line();
     assert!(again.starts_with("zk: connected again, /a is there (connection lost: the server "), "{again}");
     assert!(server.get("/a").is_some());
