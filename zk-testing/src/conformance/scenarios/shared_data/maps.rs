@@ -100,7 +100,8 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
 }
 
 pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestContext) {
-    let client = context.client().await;
+    // A map must ignore this setting.
+    let client = context.connect_by(context.builder(&context.servers()).container_ancestors()).await;
     let map = map(&client, "/settings");
     for key in ["a", "a/b", "c"] {
         set(&map, key, "x").await;
