@@ -100,8 +100,7 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
 }
 
 pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestContext) {
-    // A map must ignore this setting.
-    let client = context.connect_by(context.builder(&context.servers()).container_ancestors()).await;
+    let client = context.client().await;
     let map = map(&client, "/settings");
     for key in ["a", "a/b", "c"] {
         set(&map, key, "x").await;
@@ -123,9 +122,11 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
 
     // Unlike "a", "d" is a parent before it is an entry. If either were a container, the server
-    // would delete the entry after its last child.
+    // would delete the entry after its last child. So a map must ignore `container_ancestors`.
+    let with_containers = context.connect_by(context.builder(&context.servers()).container_ancestors()).await;
+    let other_map = SharedMap::new(&with_containers, "/settings", Utf8).unwrap();
     for key in ["d/e", "d"] {
-        set(&map, key, "x").await;
+        set(&other_map, key, "x").await;
     }
     for key in ["a/b", "d/e"] {
         assert!(with_timeout(map.remove(key)).await.unwrap().applied().is_some(), "{key}");
