@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::{EphemeralChange, InvalidRequest, MAX_TTL, Request};
 use crate::{
+    SessionId, Zxid,
     code::{CreateMode, OpCode},
     path,
     record::{Acl, Stat},
@@ -40,6 +41,28 @@ pub struct Created {
     /// The new node. Some servers do not return it (ZooKeeper before 3.5, ClickHouse Keeper). The
     /// times are then 0, and the other fields have the values of a new node.
     pub stat: Stat,
+}
+
+/// The fields of a new node's `Stat` that follow from the create request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StatFields {
+    pub(crate) data_length: i32,
+    pub(crate) ephemeral: bool,
+}
+
+impl StatFields {
+    /// Returns the `Stat` of the node that `session` has created in the transaction `zxid`.
+    /// Everything about a new node is known except its times, which stay zero.
+    pub(crate) fn stat(self, zxid: Zxid, session: SessionId) -> Stat {
+        Stat {
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            data_length: self.data_length,
+            ephemeral_owner: if self.ephemeral { session } else { SessionId(0) },
+            ..Stat::default()
+        }
+    }
 }
 
 impl<'a> Create2<'a> {
