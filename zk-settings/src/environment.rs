@@ -21,6 +21,7 @@ impl Settings {
     /// | `ZK_SERVERS`, `ZK_AUTH`, `ZK_SASL`, `ZK_JAAS`, `ZK_CLIENT_CONFIG` | `servers`, `auth`, `sasl`, `jaas`, `client_config` |
     /// | `ZK_DEFAULT_ACL`, `ZK_CONTAINER_ANCESTORS` | `default_acl`, `container_ancestors` |
     /// | `ZK_BALANCED_SERVERS` | `balanced_servers` |
+    /// | `ZK_COMPATIBLE_WITH_3_4` | `compatible_with_3_4` |
     /// | `ZK_TLS` | `tls.enabled` |
     /// | `ZK_TLS_CA`, `ZK_TLS_CERT`, `ZK_TLS_KEY`, `ZK_TLS_CRL`, `ZK_TLS_NAME` | `tls.ca` and so on |
     /// | `ZK_TLS_KEY_STORE`, `ZK_TLS_KEY_ALIAS`, `ZK_TLS_TRUST_STORE`, `ZK_TLS_ACCEPT_COMMON_NAME` | `tls.key_store` and so on |
@@ -72,6 +73,7 @@ impl Settings {
             auth: auth.map_err(|error| SettingsError::new("ZK_AUTH", error.reason()))?.into_iter().collect(),
             default_acl: variables.parsed("ZK_DEFAULT_ACL", Acl::parse_list)?,
             container_ancestors: variables.parsed("ZK_CONTAINER_ANCESTORS", value::boolean)?,
+            compatible_with_3_4: variables.parsed("ZK_COMPATIBLE_WITH_3_4", value::boolean)?,
             sasl: variables.parsed("ZK_SASL", Sasl::parse)?,
             jaas: variables.path("ZK_JAAS"),
             client_config: variables.path("ZK_CLIENT_CONFIG"),
