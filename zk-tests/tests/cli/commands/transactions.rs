@@ -64,6 +64,9 @@ fn results_in_json_name_their_lines() {
 
     let mut results = json_lines(&outcome);
     assert_eq!(results[1]["stat"]["mzxid"], server.node("/a").unwrap().stat.mzxid.to_string());
+    let created = &results[2]["stat"];
+    assert_eq!(created["czxid"], results[1]["stat"]["mzxid"]);
+    assert_eq!([created.get("ctime"), created.get("mtime")], [Some(&json!(null)); 2]);
     results.iter_mut().for_each(|result| _ = result.as_object_mut().unwrap().remove("stat"));
     assert_eq!(
         results,

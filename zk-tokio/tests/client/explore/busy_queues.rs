@@ -84,8 +84,6 @@ fn item_number(item: &Item) -> usize {
     std::str::from_utf8(&item.data()).unwrap().parse().unwrap()
 }
 
-/// Starts a server that answers a create in a transaction without a `Stat` (ZOOKEEPER-4026). That
-/// is the harder case for a worker, which then learns the `czxid` of its claim only from a read.
 fn cluster_v3_8() -> Cluster {
     Cluster::from_builder(TestServer::builder().version(Version::V3_8)).unwrap()
 }

@@ -40,6 +40,11 @@ pub async fn a_multi_applies_all_its_operations(context: TestContext) {
         .collect();
     // The sequence number is 3, because three children of the root were created before.
     assert_eq!(created, ["/plain", "/plain/child", "/own-0000000003"]);
+    for (result, path) in results[5..].iter().zip(&created[1..]) {
+        // The client derives the `Stat` of these nodes, except for the times.
+        let stat = client.exists(path).await.unwrap().map(|stat| Stat { ctime: 0, mtime: 0, ..stat });
+        assert_eq!(*result, OpResult::Created { path: (*path).into(), stat });
+    }
     assert_eq!(client.get_data("/plain/child").await.unwrap().0, "2");
     assert_eq!(client.exists("/old").await.unwrap(), None);
 }
