@@ -11,6 +11,7 @@ mod background;
 mod callers_code;
 mod codecs;
 mod created_nodes;
+mod created_stats;
 mod deletions;
 mod disconnecting_reads;
 mod drive;

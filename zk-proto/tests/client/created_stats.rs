@@ -1,0 +1,160 @@
+//! The `Stat` in the outcome of an update that creates its node.
+
+use crate::prelude::*;
+
+type Updated = Result<Outcome<Option<Stat>>, Error>;
+
+async fn create(client: &Client) -> Updated {
+    update(client, "/a", |_| Change::set("new")).await
+}
+
+fn stat_on_server(env: &TestEnv, path: &str) -> Stat {
+    env.server().node(path).unwrap().stat
+}
+
+/// Injects a fault into the read that follows the first transaction.
+fn inject_at_read(env: &TestEnv, fault: Fault) {
+    let mut follows_transaction = false;
+    let mut fault = Some(fault);
+    env.set_fault_filter(move |_, request| {
+        follows_transaction |= request.op == OpCode::Multi;
+        fault.take_if(|_| follows_transaction && request.op == OpCode::Exists)
+    });
+}
+
+/// Runs `create`, and lets the other client act after the create but before its read is answered.
+async fn create_while(env: &TestEnv, meanwhile: impl AsyncFnOnce(&Client)) -> Updated {
+    let one_at_a_time = env.new_client_with(|mut builder| {
+        builder.config().limits.in_flight_requests = 1;
+        builder
+    });
+    let (_, created) = env.other_client.exists("/a").watch().await.unwrap();
+    let act = async {
+        created.await.unwrap();
+        meanwhile(&env.other_client).await;
+    };
+    zip(create(&one_at_a_time), act).await.0
+}
+
+#[test]
+fn each_call_that_creates_a_node_returns_its_stat_on_every_server() {
+    for version in [Version::V3_4, Version::V3_8, Version::V3_9, Version::Keeper26] {
+        run_unconnected(
+            version,
+            |builder| builder,
+            async |env| {
+                env.connect().await;
+                // Makes the creation time differ from 0.
+                env.sleep_ms(5).await;
+                let client = &env.client;
+                let text = "new".to_owned();
+                let exact = Update::new(client, "/exact").unwrap().effect(Effect::ExactlyOnce);
+                let value = |path| SharedValue::new(client, path, Utf8).unwrap();
+                let map = SharedMap::new(client, "/map", Utf8).unwrap();
+
+                let outcomes = [
+                    ("/a", create(client).await),
+                    ("/exact", exact.run(|_| Change::set("new")).await),
+                    ("/set", value("/set").set(&text).await),
+                    ("/missing", value("/missing").set_if_missing(&text).await),
+                    ("/updated", value("/updated").update(|_| Some(text.clone())).await),
+                    ("/map/set", map.set("set", &text).await),
+                    ("/map/missing", map.set_if_missing("missing", &text).await),
+                ];
+
+                for (path, outcome) in outcomes {
+                    let stat = stat_on_server(&env, path);
+                    assert_ne!(stat.ctime, 0);
+                    assert_eq!(outcome, Ok(Outcome::Applied(Some(stat))), "{path} on {version:?}");
+                }
+            },
+        );
+    }
+}
+
+#[test]
+fn the_read_is_sent_without_waiting_for_the_reply_to_the_create() {
+    run(async |env| {
+        env.limit_replies_per_second(1);
+        let _creating = env.spawn({
+            let client = env.client.clone();
+            async move { create(&client).await }
+        });
+
+        while env.sent_count(OpCode::Multi) == 0 {
+            env.sleep_ms(100).await;
+        }
+
+        assert_eq!(env.requests().last().unwrap().op, OpCode::Exists);
+    });
+}
+
+#[test]
+fn a_later_write_by_another_client_does_not_show_in_the_stat() {
+    run(async |env| {
+        let outcome = create_while(&env, async |other| _ = other.set_data("/a", b"longer").await.unwrap()).await;
+
+        let Stat { czxid, ctime, .. } = stat_on_server(&env, "/a");
+        let expected =
+            Stat { czxid, mzxid: czxid, pzxid: czxid, ctime, mtime: ctime, data_length: 3, ..Stat::default() };
+        assert_eq!(outcome, Ok(Outcome::Applied(Some(expected))));
+    });
+}
+
+#[test]
+fn the_stat_of_a_replacement_is_not_returned() {
+    run(async |env| {
+        let replace = async |other: &Client| _ = other.multi().delete("/a", None).create("/a", b"new").await.unwrap();
+
+        assert_eq!(create_while(&env, replace).await, Ok(Outcome::Applied(None)));
+    });
+}
+
+#[test]
+fn a_refused_read_leaves_the_create_applied() {
+    for code in [ErrorCode::NoAuth, ErrorCode::ThrottledOp] {
+        run(async |env| {
+            inject_at_read(&env, Fault::Refuse(code));
+
+            assert_eq!(create(&env.client).await, Ok(Outcome::Applied(None)));
+        });
+    }
+}
+
+#[test]
+fn the_outcome_does_not_wait_for_a_reconnect() {
+    run(async |env| {
+        inject_at_read(&env, Fault::StopAnswering);
+        let outage = async {
+            env.sleep_ms(100).await;
+            env.cut_network();
+        };
+
+        let (outcome, ()) = zip(create(&env.client), outage).await;
+
+        assert_eq!(outcome, Ok(Outcome::Applied(None)));
+        assert!(matches!(env.client.state(), State::Suspended { .. }));
+    });
+}
+
+#[test]
+fn a_time_limit_that_passes_during_the_read_leaves_the_create_applied() {
+    run_with(
+        |builder| builder.request_timeout(SECOND),
+        async |env| {
+            inject_at_read(&env, Fault::StopAnswering);
+
+            assert_eq!(create(&env.client).await, Ok(Outcome::Applied(None)));
+            assert!(env.client.state().is_connected());
+        },
+    );
+}
+
+#[test]
+fn a_number_does_not_read_the_stat_that_it_discards() {
+    run(async |env| {
+        AtomicNumber::new(&env.client, "/a").unwrap().add(1).await.unwrap().applied().unwrap();
+
+        assert_eq!(env.requests().last().unwrap().op, OpCode::Multi);
+    });
+}
