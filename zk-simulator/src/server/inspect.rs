@@ -170,7 +170,20 @@ impl Server {
 
     /// Restarts the server with all its data: connections are dropped, sessions stay and get their
     /// full timeout from now on, and the ids of new sessions are derived from the restart time.
+    ///
+    /// ClickHouse Keeper closes the sessions of its connections as it stops, and so do its
+    /// imitations. After [`cut_all`](Self::cut_all), the restart is like a crash, and closes none.
     pub fn restart(&mut self, now: Instant) {
+        self.advance_clock(now);
+        if self.options.version.is_keeper() {
+            for session in self.sessions().into_iter().filter(|session| session.connection.is_some()) {
+                self.expire(session.id);
+            }
+        }
+        self.restart_keeping_sessions(now);
+    }
+
+    fn restart_keeping_sessions(&mut self, now: Instant) {
         self.advance_clock(now);
         self.cut_all();
         let now_ms = self.now_ms();
@@ -193,7 +206,7 @@ impl Server {
     /// while the server is cut off.
     pub fn set_read_only(&mut self, read_only: Option<ReadOnly>, now: Instant) {
         self.read_only = read_only;
-        self.restart(now);
+        self.restart_keeping_sessions(now);
     }
 
     /// Sets the number of the next sequential child of a node. Returns whether the node exists.

@@ -14,7 +14,8 @@ pub enum Version {
     /// ClickHouse Keeper before its feature flags (23.2 and earlier).
     ///
     /// * Sessions: none is resumed. Each connection gets a new one, and the old one expires with
-    ///   its ephemeral nodes. The request that closes a session gets no reply.
+    ///   its ephemeral nodes. The request that closes a session gets no reply. A restart closes
+    ///   the sessions of all connections.
     /// * Handshake: the request must have a password of 16 bytes. The response has no read-only
     ///   flag, and a password of zeros.
     /// * Operations: those of 3.4 except `setWatches` and SASL. A `check` outside of a multi is
