@@ -47,3 +47,4 @@ mod try_acquire;
 mod views;
 mod watchers;
 mod withheld;
+mod write_opcodes;

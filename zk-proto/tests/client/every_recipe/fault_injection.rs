@@ -143,6 +143,7 @@ fn run_plan<F: Future<Output = ()>>(
         assert_eq!(has_new_session, env.has_lost_session());
         assert_eq!(env.ephemerals(), [""; 0], "ephemeral nodes are left");
         assert_eq!(env.client.metrics().undeleted_nodes, 0);
+        crate::write_opcodes::assert_all_listed(&env);
         env.requests()
     };
     // The client gives up on a stalled server early, but waits long enough for its late write.

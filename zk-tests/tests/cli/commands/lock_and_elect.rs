@@ -497,3 +497,21 @@ fn ancestors_of_a_lock_are_containers_only_on_request() {
     // The server deletes empty containers, so only the persistent `/orders/1` remains.
     wait_until(|| server.children("/orders").unwrap() == ["1"]);
 }
+
+#[test]
+fn only_writes_of_3_4_are_sent_on_request() {
+    let (server, zk) = in_memory();
+
+    zk.ok("lock --compatible-with-3-4 /a -- true");
+    zk.run_with_stdin("shell", "lock --compatible-with-3-4 /b -- true").ok();
+    zk.run_with_stdin("--compatible-with-3-4 shell", "lock /c -- true").ok();
+    zk.run_in_bash("ZK_COMPATIBLE_WITH_3_4=true zk lock /d -- true").ok();
+    let container = zk.run("--compatible-with-3-4 create --container /e");
+    let diagnosis = zk.run("--compatible-with-3-4 doctor");
+
+    container.fails(exit::ERROR, &["compatible_with_3_4"]);
+    assert!(!String::from_utf8_lossy(&diagnosis.stdout).contains("clock"), "{diagnosis}");
+    let requests = server.requests();
+    assert!(requests.contains_key(&OpCode::Create));
+    assert!(!requests.contains_key(&OpCode::Create2) && !requests.contains_key(&OpCode::CreateContainer));
+}
