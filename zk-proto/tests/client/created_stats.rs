@@ -1,5 +1,7 @@
 //! The `Stat` in the outcome of an update that creates its node.
 
+use zk_proto::Limits;
+
 use crate::prelude::*;
 
 type Updated = Result<Outcome<Option<Stat>>, Error>;
@@ -24,13 +26,12 @@ fn inject_at_read(env: &TestEnv, fault: Fault) {
 
 /// Runs `create`, and lets the other client act after the create but before its read is answered.
 async fn create_while(env: &TestEnv, meanwhile: impl AsyncFnOnce(&Client)) -> Updated {
-    let one_at_a_time = env.new_client_with(|mut builder| {
-        builder.config().limits.in_flight_requests = 1;
-        builder
-    });
-    let (_, created) = env.other_client.exists("/a").watch().await.unwrap();
+    let mut limits = Limits::default();
+    limits.in_flight_requests = 1;
+    let one_at_a_time = env.new_client_with(|builder| builder.limits(limits));
+    let (_, mut watcher) = env.other_client.exists("/a").watch().await.unwrap();
     let act = async {
-        created.await.unwrap();
+        watcher.changed().await.unwrap();
         meanwhile(&env.other_client).await;
     };
     zip(create(&one_at_a_time), act).await.0

@@ -510,7 +510,8 @@ fn only_writes_of_3_4_are_sent_on_request() {
     let diagnosis = zk.run("--compatible-with-3-4 doctor");
 
     container.fails(exit::ERROR, &["compatible_with_3_4"]);
-    assert!(!String::from_utf8_lossy(&diagnosis.stdout).contains("clock"), "{diagnosis}");
+    // The doctor must not take the missing creation time of its node for the leader's clock.
+    assert!(!String::from_utf8_lossy(&diagnosis.stdout).contains("the leader"), "{diagnosis}");
     let requests = server.requests();
     assert!(requests.contains_key(&OpCode::Create));
     assert!(!requests.contains_key(&OpCode::Create2) && !requests.contains_key(&OpCode::CreateContainer));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use zk_proto::{
     client::Error,
     code::{CreateMode, ErrorCode},
+    record::Stat,
     request::{Create2, GetData, Multi, MultiRead, Op, OpResult, ReadOp, ReadResult},
     session::WatchedEventKind,
 };
