@@ -24,17 +24,28 @@ fn inject_at_read(env: &TestEnv, fault: Fault) {
     });
 }
 
-/// Runs `create`, and lets the other client act after the create but before its read is answered.
-async fn create_while(env: &TestEnv, meanwhile: impl AsyncFnOnce(&Client)) -> Updated {
+/// Runs `create`, and lets the other client act between the create and its read. Returns the
+/// outcome, and the node's `Stat` before the other client has acted.
+fn create_while(meanwhile: impl AsyncFnOnce(&Client)) -> (Updated, Stat) {
+    // With these limits, the read waits for the reply to the create, which takes a second.
     let mut limits = Limits::default();
     limits.in_flight_requests = 1;
-    let one_at_a_time = env.new_client_with(|builder| builder.limits(limits));
-    let (_, mut watcher) = env.other_client.exists("/a").watch().await.unwrap();
-    let act = async {
-        watcher.changed().await.unwrap();
-        meanwhile(&env.other_client).await;
-    };
-    zip(create(&one_at_a_time), act).await.0
+    run_with(
+        |builder| builder.limits(limits),
+        async |env| {
+            env.limit_replies_per_second(1);
+            let (_, mut watcher) = env.other_client.exists("/a").watch().await.unwrap();
+            let act = async {
+                watcher.changed().await.unwrap();
+                let created = stat_on_server(&env, "/a");
+                env.sleep_ms(100).await;
+                meanwhile(&env.other_client).await;
+                assert_eq!(env.requests().last().unwrap().op, OpCode::Multi, "the read was sent too early");
+                created
+            };
+            zip(create(&env.client), act).await
+        },
+    )
 }
 
 #[test]
@@ -92,23 +103,17 @@ fn the_read_is_sent_without_waiting_for_the_reply_to_the_create() {
 
 #[test]
 fn a_later_write_by_another_client_does_not_show_in_the_stat() {
-    run(async |env| {
-        let outcome = create_while(&env, async |other| _ = other.set_data("/a", b"longer").await.unwrap()).await;
+    let (outcome, created) = create_while(async |other| _ = other.set_data("/a", b"longer").await.unwrap());
 
-        let Stat { czxid, ctime, .. } = stat_on_server(&env, "/a");
-        let expected =
-            Stat { czxid, mzxid: czxid, pzxid: czxid, ctime, mtime: ctime, data_length: 3, ..Stat::default() };
-        assert_eq!(outcome, Ok(Outcome::Applied(Some(expected))));
-    });
+    assert_eq!(outcome, Ok(Outcome::Applied(Some(created))));
 }
 
 #[test]
 fn the_stat_of_a_replacement_is_not_returned() {
-    run(async |env| {
-        let replace = async |other: &Client| _ = other.multi().delete("/a", None).create("/a", b"new").await.unwrap();
+    let (outcome, _) =
+        create_while(async |other| _ = other.multi().delete("/a", None).create("/a", b"new").await.unwrap());
 
-        assert_eq!(create_while(&env, replace).await, Ok(Outcome::Applied(None)));
-    });
+    assert_eq!(outcome, Ok(Outcome::Applied(None)));
 }
 
 #[test]

@@ -140,11 +140,10 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
 
             let given_up = CALLS - applied;
             // One window of writes is lost. The reads may have widened it a little beyond its
-            // minimum.
-            assert!(
-                (UNRETRIED_WRITE_WINDOW..2 * UNRETRIED_WRITE_WINDOW).contains(&given_up),
-                "{given_up} were given up"
-            );
+            // minimum. An update that creates its node also reads it, and that read takes twice as
+            // much of the window as the write.
+            let least = if recipe == Recipe::Update { UNRETRIED_WRITE_WINDOW / 3 } else { UNRETRIED_WRITE_WINDOW };
+            assert!((least..2 * UNRETRIED_WRITE_WINDOW).contains(&given_up), "{given_up} were given up");
             assert_eq!(env.children("/t").len(), applied);
         });
     }

@@ -111,6 +111,7 @@ fn a_client_that_is_compatible_with_3_4_sends_newer_servers_only_the_writes_of_3
             env.connect().await;
             // The option must also hold for later connections.
             env.drop_connection().await;
+            env.wait_for_retries().await;
 
             let errors = write_everything(&env.client).await;
 

@@ -4,7 +4,7 @@
 //! It returns `Put::Done` if it can find out what happened, and otherwise `Put::Unknown`. With
 //! `exact`, a queue also writes *receipt* nodes, from which it can read the outcome.
 
-use zk_proto::code::OpCode::{self, Check, Create2};
+use zk_proto::code::OpCode::{self, Check, Create};
 
 use super::fault_injection::{with_each_fault, with_each_refusal_or_write_fault};
 use crate::prelude::*;
@@ -236,7 +236,7 @@ fn competing_workers_claim_different_items() {
         // with one transaction per item: check the item, create its claim, create a marker node.
         // The transactions share the marker's path, so at most one of them succeeds.
         if env.faults().is_empty() {
-            assert!(env.has_sent_multi(&[Check, Create2, Create2]));
+            assert!(env.has_sent_multi(&[Check, Create, Create]));
         }
     });
 }
