@@ -5,7 +5,7 @@
 //! cargo run -q -p zk-tokio --example work_queue
 //! ```
 
-use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error::Error, io, sync::Arc, time::Duration};
 
 use tokio::{sync::Mutex, task::JoinSet};
 use zk_testing::TestServer;
@@ -62,25 +62,43 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Works until all orders are done.
 pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Result<(), zk_tokio::Error> {
-    let queue = WorkQueue::new(&client, "/queues/orders")?;
+    // With more than about ten workers, also set `among` to twice their number.
+    let queue = WorkQueue::new(&client, "/queues/orders")?.divert_after(8);
     while done.lock().await.len() < ITEMS {
         let Some(delivery) = queue.try_take().await? else {
-            // Other workers have claimed the remaining orders.
+            // The remaining orders are claimed by other workers, or wait for their next attempt.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let order = text(&delivery);
-        // A real worker would process the order here, before it acknowledges it.
-        match delivery.ack().await? {
-            // `Unknown` means that the order is gone, but another worker may have acknowledged it.
-            Settled::Done | Settled::Unknown => {
-                println!("{name}  has done {order}");
-                _ = done.lock().await.insert(order, name);
+        let attempt = delivery.count().unwrap_or(1);
+        match delivery.run(ship(&order, attempt)).await {
+            Ok(Ok(())) => match delivery.ack().await? {
+                // `Unknown` means that the order is gone, but another worker may have acked it.
+                Settled::Done | Settled::Unknown => {
+                    println!("{name}  has done {order}");
+                    _ = done.lock().await.insert(order, name);
+                }
+                settled => println!("{name}  has worked on {order} for nothing: {settled:?}"),
+            },
+            Ok(Err(error)) => {
+                println!("{name}  has failed at {order}: {error}");
+                // The order waits 2 s, then 4 s, and so on: four minutes until its eighth attempt.
+                delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;
+                // Unless the order is at fault, this worker's host may be. So it pauses too.
+                if error.kind() != io::ErrorKind::InvalidInput {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
             }
-            settled => println!("{name}  has worked on {order} for nothing: {settled:?}"),
+            Err(loss) => println!("{name}  was interrupted at {order}: {loss}"),
         }
     }
     Ok(())
+}
+
+/// Stands for a call to another service, which fails once.
+async fn ship(order: &str, attempt: u32) -> io::Result<()> {
+    if order == "order 3" && attempt == 1 { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
 }
 
 fn text(delivery: &Delivery) -> String {
