@@ -26,7 +26,9 @@ pub(crate) async fn register(client: &Client, id: &str, port: u16) -> Result<Ser
 
 /// Returns a provider, which picks the instances in turn.
 pub(crate) async fn find(client: &Client) -> Result<ServiceProvider, Box<dyn Error>> {
-    let provider = Discovery::new(client, "/services")?.directory("search")?.provider(Strategy::RoundRobin);
+    let directory = Discovery::new(client, "/services")?.directory("search")?;
+    // The limit keeps errors with a common cause from sending all requests to a few instances.
+    let provider = directory.provider(Strategy::RoundRobin).max_hidden_percent(50);
     client.timeout(TIMEOUT, provider.synced()).await??;
     Ok(provider)
 }

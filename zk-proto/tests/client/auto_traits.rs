@@ -126,6 +126,7 @@ methods! { |text|
     Partition: ended(), release();
     Discovery: services();
     ServiceDirectory: synced(), changed(&any());
+    ServiceEvents: next();
     ServiceProvider: synced();
     ServiceRegistration: changed(&any()), registered(), unregister();
 
@@ -135,7 +136,7 @@ methods! { |text|
     IdQueue: put(&text, text.as_bytes()), remove(&text), take(), take_timeout(any()), try_take(), len(), is_empty();
     WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
         take_timeout(any()), try_take(), len(), is_empty();
-    Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), requeue_at_tail();
+    Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail();
 
     NodeCache: changed(&any()), when(|view| view.data().filter(|data| **data == text).cloned());
     ChildrenCache: synced(), changed(&any()), settled(any());

@@ -9,6 +9,7 @@
 mod coercion;
 mod directory;
 mod down;
+mod events;
 mod instance;
 mod provider;
 mod registration;
@@ -27,6 +28,7 @@ use crate::{
 
 pub use directory::{DiscoveredInstance, ServiceDirectory, ServiceView};
 pub use down::DownPolicy;
+pub use events::{ServiceEvent, ServiceEvents};
 pub use instance::{InstanceError, ServiceInstance, ServiceType};
 pub use provider::ServiceProvider;
 pub use registration::ServiceRegistration;
@@ -77,8 +79,8 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///   [`Failed`](super::KeptState::Failed) until a retry succeeds.
 /// * **The sequence counter of the service's node is exhausted:** the registration of a sequential
 ///   instance is [`Failed`](super::KeptState::Failed).
-/// * **[`ServiceDirectory`] dropped, with its clones and providers:** the client stops watching the
-///   service.
+/// * **[`ServiceDirectory`] dropped, with its clones, providers and events:** the client stops
+///   watching the service.
 /// * **The program [blocks](crate::recipes#blocking) the driver:** views do not change meanwhile,
 ///   and the session can expire.
 /// * **A node does not contain an instance, or the client may not read it:** a directory leaves the
