@@ -1,13 +1,16 @@
 //! The network and server conditions under which the cost table measures each client program. A
 //! `scale` above 1 makes them harder.
+//!
+//! Fleet programs run under routine events instead, with the network and server of `Near`.
 
 use std::time::Duration;
 
 use zk_simulator::sim::scripted::{Capacity, Controls};
 
-use self::Condition::{Busy, Disk, Far, Near, Pause, Restart, Silent, Thin};
+use self::Condition::{Busy, Deploy, Disk, Downstream, Far, Near, Pause, Restart, ScaleUp, Silent, Thin};
 
 pub(crate) const CONDITIONS: [Condition; 8] = [Near, Far, Thin, Busy, Disk, Restart, Pause, Silent];
+pub(crate) const ROUTINE_EVENTS: [Condition; 3] = [Deploy, ScaleUp, Downstream];
 
 /// Each differs from `Near` in one respect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +31,12 @@ pub(crate) enum Condition {
     Pause,
     /// The server's host dies without closing its connections.
     Silent,
+    /// A rolling deploy replaces 20 processes, one after the other.
+    Deploy,
+    /// The fleet grows from 5 processes to 100.
+    ScaleUp,
+    /// A service that all 20 processes depend on fails for 5 s. Then one of them restarts.
+    Downstream,
 }
 
 impl Condition {
@@ -45,7 +54,7 @@ impl Condition {
             Thin => Capacity { bytes_per_second: (2e6 / scale) as usize, ..ample },
             Busy => Capacity { requests_per_second: (500.0 / scale) as usize, ..ample },
             Disk => Capacity { fsync: Duration::from_millis(600).mul_f64(scale), ..ample },
-            Near | Far | Restart | Pause | Silent => ample,
+            Near | Far | Restart | Pause | Silent | Deploy | ScaleUp | Downstream => ample,
         }
     }
 
@@ -55,6 +64,8 @@ impl Condition {
             Pause => controls.pause(Duration::from_secs(2).mul_f64(scale)),
             Silent => controls.silence(),
             Near | Far | Thin | Busy | Disk => {}
+            // These happen to the program's processes, so `Fleet` causes them.
+            Deploy | ScaleUp | Downstream => {}
         }
     }
 }

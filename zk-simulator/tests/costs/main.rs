@@ -1,8 +1,10 @@
 //! Runs small client programs in the simulator, under conditions such as a slow disk or a server
-//! restart. Compares their costs, such as requests and waiting time, with `table.txt`. The README
-//! beside this file explains the table.
+//! restart. Compares their costs, such as requests and waiting time, with `table.txt`. Does the
+//! same for fleets under routine events, with `fleet.txt`. The README beside this file explains
+//! the tables.
 
 mod conditions;
+mod fleet;
 // Checks that the table detects injected bugs, which only a `zk_broken` build has.
 #[cfg(zk_broken)]
 mod mistakes;
@@ -11,15 +13,14 @@ mod round_trips;
 mod run;
 mod table;
 
-use std::{env, fs, num::NonZero, process::ExitCode, sync::Mutex, thread};
+use std::{env, num::NonZero, process::ExitCode, sync::Mutex, thread};
 
-use conditions::{CONDITIONS, Condition};
-use programs::{PROGRAMS, Program};
+use conditions::Condition;
+use programs::Program;
 use run::{Fallible, Measured};
-use table::{Key, Table};
+use table::{Key, LAYOUTS, Layout, Table};
 
 const USAGE: &str = "usage: cargo test -p zk-simulator --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
-const TABLE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt");
 
 /// What to do with the measured costs. In every mode, the test fails on harm.
 #[derive(Clone, Copy)]
@@ -44,7 +45,7 @@ fn find_problems() -> Fallible<Vec<String>> {
         [flag, rest @ ..] if flag == "--write" => (Mode::Write, rest),
         [flag, scale, rest @ ..] if flag == "--scale" => (Mode::Scale(parse_scale(scale)?), rest),
         #[cfg(zk_broken)]
-        [flag] if flag == "--mistakes" => return Ok(mistakes::missed(&fs::read_to_string(TABLE_PATH)?.parse()?)),
+        [flag] if flag == "--mistakes" => return mistakes::missed(),
         all => (Mode::Compare, all),
     };
     measure_and_report(mode, prefixes)
@@ -59,56 +60,71 @@ fn parse_scale(text: &str) -> Fallible<f64> {
 
 /// Measures the programs that `prefixes` select, and returns the problems found.
 fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> {
-    let programs = select_programs(prefixes)?;
+    let all_programs = || LAYOUTS.iter().flat_map(|layout| layout.programs);
+    if let Some(unknown) = prefixes.iter().find(|prefix| !all_programs().any(|it| it.name.starts_with(*prefix))) {
+        return Err(format!("no program begins with {unknown:?}\n{USAGE}").into());
+    }
+    let mut problems = Vec::new();
+    for layout in LAYOUTS {
+        problems.extend(measure_table(layout, mode, prefixes)?);
+    }
+    // The exact round-trip counts of single calls have their own file, `round-trips.txt`.
+    match mode {
+        Mode::Scale(_) => {}
+        Mode::Write => round_trips::write()?,
+        Mode::Compare => problems.extend(round_trips::differences()?),
+    }
+    problems.sort();
+    Ok(problems)
+}
+
+/// Measures the selected programs of one table, and returns the problems found.
+fn measure_table(layout: &'static Layout, mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> {
+    let programs = select_programs(layout, prefixes);
+    if programs.is_empty() {
+        return Ok(Vec::new());
+    }
     // When all rows are rewritten, skip parsing the old file, which may have a merge conflict.
     let mut stored = match (mode, prefixes) {
-        (Mode::Write, []) => Table::default(),
-        _ => fs::read_to_string(TABLE_PATH)?.parse()?,
+        (Mode::Write, []) => Table::new(layout),
+        _ => Table::read(layout)?,
     };
 
-    let mut table = Table::default();
+    let mut table = Table::new(layout);
     let mut problems = Vec::new();
     let scale = if let Mode::Scale(scale) = mode { scale } else { 1.0 };
-    for (key, Measured { costs, harm }) in measure_all(&programs, scale) {
+    for (key, Measured { costs, harm }) in measure_all(&programs, layout.conditions, scale) {
         problems.extend(harm.map(|harm| format!("{key}: harm: {harm}")));
-        table.rows.insert(key, costs.cells());
+        table.insert(key, &costs);
     }
 
     match mode {
         Mode::Scale(_) => print!("{table}"),
         Mode::Write => {
             stored.rows.extend(table.rows);
-            fs::write(TABLE_PATH, stored.to_string())?;
-            // The exact round-trip counts of single calls have their own file, `round-trips.txt`.
-            round_trips::write()?;
+            stored.write()?;
         }
         Mode::Compare => {
             let changed = table.rows.iter().filter(|(key, costs)| stored.rows.get(key) != Some(costs)).count();
             println!("{changed} of {} rows differ from the stored table; --write stores them", table.rows.len());
             problems.extend(table.regressions(&stored));
-            problems.extend(round_trips::differences()?);
         }
     }
-    problems.sort();
     Ok(problems)
 }
 
 /// Returns the programs whose names begin with one of the prefixes, or all programs if `prefixes`
 /// is empty.
-fn select_programs(prefixes: &[String]) -> Fallible<Vec<Program>> {
-    if let Some(unknown) =
-        prefixes.iter().find(|prefix| !PROGRAMS.iter().any(|program| program.name.starts_with(*prefix)))
-    {
-        return Err(format!("no program begins with {unknown:?}\n{USAGE}").into());
-    }
+fn select_programs(layout: &Layout, prefixes: &[String]) -> Vec<Program> {
     let is_chosen =
         |program: &Program| prefixes.is_empty() || prefixes.iter().any(|prefix| program.name.starts_with(prefix));
-    Ok(PROGRAMS.iter().copied().filter(is_chosen).collect())
+    layout.programs.iter().copied().filter(is_chosen).collect()
 }
 
 /// Measures each program under each condition, on all processors.
-fn measure_all(programs: &[Program], scale: f64) -> Vec<(Key, Measured)> {
-    let pairs = Mutex::new(programs.iter().flat_map(|program| CONDITIONS.map(|condition| (*program, condition))));
+fn measure_all(programs: &[Program], conditions: &[Condition], scale: f64) -> Vec<(Key, Measured)> {
+    let pairs = programs.iter().flat_map(|program| conditions.iter().map(|condition| (*program, *condition)));
+    let pairs = Mutex::new(pairs);
     let measure = |(program, condition): (Program, Condition)| {
         (Key { program: program.name.into(), condition }, run::measure(program, condition, scale))
     };

@@ -1,36 +1,38 @@
-//! Checks that the cost table catches each injected bug ("mistake") of
+//! Checks that the cost tables catch each injected bug ("mistake") of
 //! `zk-tests/mistakes/costs.diff`: with the bug enabled, some row must exceed its stored costs.
 
 use zk_proto::mistakes::{self, MISTAKES};
 
 use crate::{
-    conditions::{CONDITIONS, Condition},
-    programs::{PROGRAMS, Program},
-    run::measure,
-    table::{Key, Table},
+    conditions::Condition,
+    programs::Program,
+    run::{Fallible, measure},
+    table::{FAULTS, FLEET, Key, Layout, Table},
 };
 
-/// Returns a message for each injected bug that causes no regression against the stored table.
-pub(crate) fn missed(stored: &Table) -> Vec<String> {
+/// Returns a message for each injected bug that causes no regression against the stored table. The
+/// fleet table must catch those whose name begins with `fleet`.
+pub(crate) fn missed() -> Fallible<Vec<String>> {
     let (_, bugs) = MISTAKES.iter().find(|(file, _)| *file == "costs").expect("costs.diff has bugs");
     let mut missed = Vec::new();
     for bug in *bugs {
-        match regression_caused_by(bug, stored) {
+        let layout = if bug.starts_with("fleet") { &FLEET } else { &FAULTS };
+        match regression_caused_by(bug, layout, &Table::read(layout)?) {
             Some(regression) => println!("{bug:?}: {regression}"),
             None => missed.push(format!("{bug:?}: NOT CAUGHT")),
         }
     }
-    missed
+    Ok(missed)
 }
 
-fn regression_caused_by(bug: &'static str, stored: &Table) -> Option<String> {
-    for &program in PROGRAMS {
-        for condition in CONDITIONS {
+fn regression_caused_by(bug: &'static str, layout: &'static Layout, stored: &Table) -> Option<String> {
+    for &program in layout.programs {
+        for &condition in layout.conditions {
             mistakes::set(Some(bug));
-            let Some(regression) = first_regression(program, condition, stored) else { continue };
+            let Some(regression) = first_regression(layout, program, condition, stored) else { continue };
             // A row that also fails without the bug proves nothing.
             mistakes::set(None);
-            if first_regression(program, condition, stored).is_none() {
+            if first_regression(layout, program, condition, stored).is_none() {
                 return Some(regression);
             }
         }
@@ -39,8 +41,8 @@ fn regression_caused_by(bug: &'static str, stored: &Table) -> Option<String> {
 }
 
 /// Measures one row, and describes the first cost that exceeds the stored one by too much.
-fn first_regression(program: Program, condition: Condition, stored: &Table) -> Option<String> {
-    let key = Key { program: program.name.into(), condition };
-    let costs = measure(program, condition, 1.0).costs;
-    Table { rows: [(key, costs.cells())].into() }.regressions(stored).into_iter().next()
+fn first_regression(layout: &'static Layout, program: Program, condition: Condition, stored: &Table) -> Option<String> {
+    let mut table = Table::new(layout);
+    table.insert(Key { program: program.name.into(), condition }, &measure(program, condition, 1.0).costs);
+    table.regressions(stored).into_iter().next()
 }

@@ -19,11 +19,19 @@ use futures_util::future::{Either, select, try_join_all};
 use zk_proto::{Instant, client::Client};
 use zk_simulator::sim::scripted::{self, Controls};
 
-use crate::{conditions::Condition, programs::Program, table::Costs};
+use crate::{
+    conditions::Condition,
+    programs::Program,
+    table::{Costs, FleetCosts},
+};
 
 /// The limit on reply bytes that a server buffers for one connection. Exceeding it fails the test.
 /// The limit is twice what the client's flow control aims at.
 const MAX_BUFFERED_REPLY_BYTES: usize = 16 << 20;
+
+/// The limit on the writes that a fleet's workers may need for each item. An item that no other
+/// worker competes for needs two.
+const MAX_WRITES_PER_ITEM: usize = 15;
 
 /// Each measurement starts at a multiple of this time. Under `Condition::Disk`, it equals ten
 /// commit intervals of 600 ms. So a measurement starts at the same point between two commits,
@@ -78,7 +86,7 @@ pub(crate) struct Run {
     /// Prepares nodes and checks results. No condition affects it, and its requests cost nothing.
     pub(crate) unmetered_client: Client,
     controls: Rc<Controls>,
-    condition: Condition,
+    pub(crate) condition: Condition,
     scale: f64,
     clients: RefCell<Vec<Client>>,
     tally: Tally,
@@ -92,6 +100,9 @@ struct Tally {
     longest_wait: Cell<Duration>,
     /// The number of watch events that arrived before the measurement began.
     setup_events: Cell<usize>,
+    fleet: Cell<FleetCosts>,
+    /// The number of items that the workers of a fleet were given.
+    items: Cell<usize>,
 }
 
 impl Run {
@@ -134,10 +145,7 @@ impl Run {
         // Lets the clients become idle.
         self.sleep_ms(2_000).await;
         self.sleep_ms(START_ALIGNMENT_MS - self.now_ms() % START_ALIGNMENT_MS).await;
-        // Excludes the events and the traffic of the setup from the costs.
-        self.tally.setup_events.set(self.watch_event_count());
-        self.controls.take_traffic();
-        self.controls.set_capacity(self.condition.capacity(self.scale));
+        self.start_measuring();
         let controls = self.controls.clone();
         let condition = self.condition;
         let scale = self.scale;
@@ -145,6 +153,14 @@ impl Run {
             controls.sleep(Duration::from_millis(fault_millis as u64)).await;
             condition.cause_fault(&controls, scale).await;
         });
+    }
+
+    /// Ends the setup at once, and causes no fault.
+    pub(crate) fn start_measuring(&self) {
+        // Excludes the events and the traffic of the setup from the costs.
+        self.tally.setup_events.set(self.watch_event_count());
+        self.controls.take_traffic();
+        self.controls.set_capacity(self.condition.capacity(self.scale));
     }
 
     pub(crate) fn now(&self) -> Instant {
@@ -159,6 +175,10 @@ impl Run {
         self.controls.sleep(Duration::from_millis(millis as u64)).await;
     }
 
+    pub(crate) async fn sleep_until(&self, time: Instant) {
+        self.controls.sleep(time.saturating_since(self.now())).await;
+    }
+
     pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
         while !condition() {
             self.sleep_ms(10).await;
@@ -167,7 +187,11 @@ impl Run {
 
     /// Records a wait that ends now. The table reports the longest wait of the run.
     pub(crate) fn record_wait_since(&self, since: Instant) {
-        self.tally.longest_wait.set(self.tally.longest_wait.get().max(self.now().saturating_since(since)));
+        self.record_wait(self.now().saturating_since(since));
+    }
+
+    pub(crate) fn record_wait(&self, wait: Duration) {
+        self.tally.longest_wait.set(self.tally.longest_wait.get().max(wait));
     }
 
     pub(crate) fn record_call_outcome(&self, has_succeeded: bool) {
@@ -183,6 +207,15 @@ impl Run {
     /// Counts the writes that the program wanted, and that the server has not applied.
     pub(crate) fn record_missing_writes(&self, wanted: usize, applied: usize) {
         self.tally.missing_writes.set(self.tally.missing_writes.get() + wanted.saturating_sub(applied));
+    }
+
+    pub(crate) fn record_fleet_costs(&self, costs: FleetCosts) {
+        self.tally.fleet.set(costs);
+    }
+
+    /// Counts items, among which the table divides the writes of the run.
+    pub(crate) fn record_items(&self, count: usize) {
+        self.tally.items.set(self.tally.items.get() + count);
     }
 
     /// Returns how often the data of a node was set.
@@ -227,6 +260,9 @@ impl Run {
         // `held_bytes` is the most that the server has buffered for one connection at any time.
         let result =
             result.and(ensure(traffic.held_bytes <= MAX_BUFFERED_REPLY_BYTES, "replies pile up in the server"));
+        let items = self.tally.items.get();
+        let writes_per_item = if items == 0 { 0 } else { traffic.writes.div_ceil(items) };
+        let result = result.and(ensure(writes_per_item <= MAX_WRITES_PER_ITEM, "the workers race for each item"));
         let costs = Costs {
             harm: usize::from(result.is_err()),
             failed_calls: self.tally.failed_calls.get(),
@@ -237,6 +273,7 @@ impl Run {
             watch_events: self.watch_event_count() - self.tally.setup_events.get(),
             traffic_kb: traffic.bytes / 1_000,
             peak_buffered_kb: traffic.held_bytes / 1_000,
+            fleet: FleetCosts { writes_per_item, ..self.tally.fleet.get() },
         };
         Measured { costs, harm: result.err().map(|harm| harm.to_string()) }
     }
