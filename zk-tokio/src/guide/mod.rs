@@ -42,6 +42,9 @@ pub mod locks {}
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
+#[doc = include_str!("fleet.md")]
+pub mod fleet {}
+
 #[doc = include_str!("own_recipe.md")]
 pub mod own_recipe {}
 
