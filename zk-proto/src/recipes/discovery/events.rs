@@ -42,7 +42,7 @@ impl ServiceDirectory {
     /// ```
     ///
     /// Like a view, the events include disabled instances. Spring Cloud disables an instance by the
-    /// `instance_status` in its [payload](super::ServiceInstance::payload), not by `enabled`.
+    /// `instance_status` in its payload, not by `enabled`.
     pub fn events(&self) -> ServiceEvents {
         ServiceEvents { directory: self.clone(), previous: None, is_synced: false, pending: VecDeque::new() }
     }

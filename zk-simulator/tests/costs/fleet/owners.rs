@@ -39,7 +39,7 @@ pub(super) async fn consume_partitions(run: &Run) -> Fallible {
     let member = async |client: &Client, number: usize| {
         let share = Partitioner::new(client, "/consumers", &names)?.join(&format!("consumer-{number}"))?;
         let partitions = stream::repeat(()).then(|()| share.next());
-        partitions.err_into().try_for_each_concurrent(None, &serve).await
+        partitions.err_into().try_for_each_concurrent(None, serve).await
     };
     fleet.run(member, owners.observe(&fleet)).await
 }
@@ -63,7 +63,7 @@ pub(super) async fn lead(run: &Run) -> Fallible {
     let candidate = async |client: &Client, _| -> Fallible {
         let candidate = LeaderLatch::new(client, "/orders/leader")?.campaign();
         loop {
-            match candidate.lead(&job).await? {
+            match candidate.lead(job).await? {
                 LeadOutcome::Done(result) => result?,
                 LeadOutcome::Lost(why) => return Err(format!("the leadership is lost: {why}").into()),
             }

@@ -25,8 +25,8 @@ async fn a_maximum_that_was_typed_as_text_grants_no_lease() {
         let error = semaphore.acquire().await.unwrap_err();
         assert_eq!(error, SemaphoreError::NotACount { path: "/max".into(), length: 4 }, "{text:?}");
     }
-    // The last byte of this count is the digit 7.
-    client.set_data("/max", 55_i32.to_be_bytes().to_vec()).await.unwrap();
+    // The last byte of this count, 55, is the digit 7.
+    client.set_data("/max", b"\0\0\0\x37").await.unwrap();
     assert!(semaphore.acquire().await.is_ok());
 }
 

@@ -228,7 +228,7 @@ async fn events_treat_a_node_without_an_instance_as_missing_and_skip_a_write_of_
     service.host.create(&path(1), b"{").await.unwrap();
     assert_eq!(take_events(&mut events).await, [""; 0]);
     for (data, expected) in [(&json[..], &["added 01"][..]), (&json[..], &[]), (b"{", &["removed 01"])] {
-        service.host.set_data(&path(1), data.to_vec()).await.unwrap();
+        service.host.set_data(&path(1), data).await.unwrap();
         assert_eq!(take_events(&mut events).await, expected);
     }
 }
