@@ -19,7 +19,8 @@ use crate::{
 ///
 /// 1. `acl` itself;
 /// 2. `acl`, and all permissions for the identities of this client;
-/// 3. if `acl` lets no client create children: all permissions for the identities that it names.
+/// 3. if `may_widen` is true and `acl` lets no client create children: all permissions for the
+///    identities that it names.
 ///
 /// # Errors
 ///
@@ -29,6 +30,7 @@ pub(super) async fn derive_from_child<'a>(
     client: &Client,
     path: &str,
     acl: &'a [Acl],
+    may_widen: bool,
 ) -> Result<Cow<'a, [Acl]>, Error> {
     let create_entries = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
     // These two schemes always include this client, so there is no need to ask the server.
@@ -48,7 +50,9 @@ pub(super) async fn derive_from_child<'a>(
     }
     // Case 3 turns a read-only `world:anyone`, for example, into an open ACL. Skip it if `acl`
     // grants `CREATE` to some identity, because the program has then chosen who may create.
-    let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: Perms::ALL, ..entry.clone() }).collect();
+    // Without `may_widen`, this tries `acl` itself, which suffices on a server that checks no ACLs.
+    let added = if may_widen { Perms::ALL } else { Perms::NONE };
+    let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: entry.perms | added, ..entry.clone() }).collect();
     if !grants_create && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());
     }

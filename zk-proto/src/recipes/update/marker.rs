@@ -15,7 +15,7 @@ use crate::{
         lost_write::{LateWriteTracker, Verdict},
         node_to_delete::NodeToDelete,
         orphans::new_node_guid,
-        parents::{ensure_container, with_parents},
+        parents::{ensure_container_beside_leaf, with_parents},
         protected::OwnNode,
         session::{exists_after_sync, retry_in_session},
     },
@@ -56,7 +56,7 @@ pub(super) async fn block_late_write(
     let client = marker.client();
     let session = marker.session();
     let path = marker.path();
-    let ensure = || ensure_container(client, path::parent(path).unwrap_or("/"), acl);
+    let ensure = || ensure_container_beside_leaf(client, path::parent(path).unwrap_or("/"), acl);
     let create = || client.create(path, BLOCKED).mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
     match retry_in_session(client, || with_parents(ensure, create)).await {
         Ok(_) => {}
@@ -76,7 +76,7 @@ pub(super) async fn block_late_write(
 
 /// Creates the parent of a node's markers.
 pub(super) async fn ensure_parent(client: &Client, target: &str, acl: Option<&[Acl]>) -> Result<(), Error> {
-    ensure_container(client, &parent(target), acl).await
+    ensure_container_beside_leaf(client, &parent(target), acl).await
 }
 
 fn parent(target: &str) -> String {
