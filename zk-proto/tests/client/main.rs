@@ -38,6 +38,7 @@ mod sasl;
 mod scripted;
 mod sessions;
 mod slow_readers;
+mod stay_in_session;
 mod successors;
 mod test_env;
 #[cfg(feature = "tracing")]
