@@ -136,7 +136,7 @@ impl ServiceRegistration {
     ///
     /// # Errors
     ///
-    /// The server's errors, such as [`NoAuth`](crate::code::ErrorCode::NoAuth).
+    /// As [`Kept::remove`]. After a timeout, the client still deletes the node in the background.
     pub async fn unregister(self) -> Result<(), Error> {
         self.node.remove().await
     }

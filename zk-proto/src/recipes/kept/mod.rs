@@ -69,8 +69,9 @@ const TOUCH: &str = "touch";
 ///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may have expired
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
-/// * **[`Kept`] dropped, or [`Kept::remove`] cancelled**: deletes an ephemeral node of this
-///   session in the background, even if its create is still in flight; other nodes stay
+/// * **[`Kept`] dropped**: deletes an ephemeral node of this session in the background, even if its
+///   create is still in flight; other nodes stay
+/// * **[`Kept::remove`] cancelled or timed out**: finishes the removal in the background
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
 ///   server then deletes its ephemeral node
 /// * **another client deletes the node**: creates it again, with a growing back-off if that keeps
