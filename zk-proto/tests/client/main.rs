@@ -30,6 +30,7 @@ mod prelude;
 mod receipts;
 mod recipes;
 mod refusals;
+mod rejected_nodes;
 mod repeated_calls;
 mod request_timeout;
 mod requests;
