@@ -11,7 +11,8 @@ pub type Settings = BTreeMap<String, Bytes>;
 
 /// Converts between a value and the settings of a release.
 ///
-/// A background task calls the codec, so it must not block or compute for long.
+/// A background task calls the codec, so it must not block or compute for long. If `read` panics
+/// there, subscribers treat the release as rejected.
 pub trait ReleaseCodec: Send + Sync + 'static {
     /// The value.
     type Value: Send + Sync + 'static;

@@ -1,5 +1,7 @@
 //! Codecs: how a value is encoded as the data of a node.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::Bytes;
 
 use crate::client::Error;
@@ -32,6 +34,7 @@ use crate::client::Error;
 /// ```
 ///
 /// The client's driver also calls the codec, so its functions must not block or compute for long.
+/// If `read` panics there, the view treats the data as rejected.
 pub trait ValueCodec: Send + Sync + 'static {
     /// The type of the values.
     type Value: Send + Sync + 'static;
@@ -73,6 +76,12 @@ impl From<CodecError> for Error {
     fn from(CodecError(why): CodecError) -> Self {
         Self::NotAValue(why.into())
     }
+}
+
+/// Runs a codec in a view's task. A panic would end the task, and the view would never show the
+/// corrected data. The message is left to the panic hook.
+pub(in crate::recipes) fn reject_on_panic<T>(read: impl FnOnce() -> Result<T, CodecError>) -> Result<T, CodecError> {
+    catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| Err(CodecError::new("the codec has panicked")))
 }
 
 /// Returns whether data begins as gzip does (RFC 1952).
