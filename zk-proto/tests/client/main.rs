@@ -19,6 +19,7 @@ mod follow_ensemble;
 mod footprint;
 mod guarded_work;
 mod hidden_nodes;
+mod kept_nodes;
 mod late_writes;
 mod load;
 mod lost_bursts;
