@@ -2,12 +2,17 @@
 //! may wrongly report held, leading or fresh, and no future may hang.
 //!
 //! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
-//! runs seven suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
-//! (from backups), [`operators`], [`withheld_events`] and [`faults`].
+//! runs nine suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
+//! (from backups), [`operators`], [`withheld_events`], [`faults`], [`permissions`] and
+//! [`abandoned_calls`].
+//!
+//! [`options`] lists the setters of each recipe, and generates a second test for it. That test runs
+//! the suite [`setters`], and the part of [`permissions`] that needs the recipe's `acl` setter.
 //!
 //! [`fault_injection`] injects a fault into each request of a script. [`faults`] uses it, and so do
 //! the remaining tests, which cover calls that only one recipe has.
 
+mod abandoned_calls;
 mod assertions;
 mod constructors;
 pub(crate) mod coordination;
@@ -20,15 +25,20 @@ mod kinds;
 mod list;
 mod losses;
 mod operators;
+mod options;
+mod permissions;
 mod protected;
 mod queries;
 mod queues;
 mod restores;
+mod setters;
 mod validity;
 mod view_macros;
 mod withheld_events;
 
 fn check(name: &str, recipe: &kinds::Recipe) {
+    permissions::check(name, recipe);
+    abandoned_calls::check(name, recipe);
     withheld_events::check(recipe);
     validity::check(recipe);
     ends::check(recipe);
@@ -36,6 +46,11 @@ fn check(name: &str, recipe: &kinds::Recipe) {
     restores::check(recipe);
     operators::check(recipe);
     faults::check(name, recipe);
+}
+
+fn check_options(recipe: &options::Configurable) {
+    permissions::check_with_options(recipe);
+    setters::check(recipe);
 }
 
 /// Prints the name of the current case if the test panics.

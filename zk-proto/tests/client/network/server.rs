@@ -8,17 +8,18 @@
 
 use std::{
     cmp::Ordering,
+    collections::BTreeMap,
     ops::{Deref, DerefMut},
 };
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
-    Instant,
+    Instant, Zxid,
     code::{ErrorCode, OpCode},
     record::{MultiHeader, MultiRequest, ReplyHeader, RequestHeader},
     wire::{Decoder, Encoder},
 };
-use zk_testing::server::{ConnectionId, Options, Server, SessionInfo};
+use zk_testing::server::{ConnectionId, NodeInfo, Options, Server, SessionInfo};
 
 use super::{Connection, Frame, framed};
 
@@ -99,6 +100,8 @@ pub(crate) struct JournaledServer {
     journal: Vec<Input>,
     restores: usize,
     stall: Option<Stall>,
+    /// Each node as it was created, by its `czxid` and path. `None` until a test asks for them.
+    created_nodes: Option<BTreeMap<(Zxid, String), NodeInfo>>,
 }
 
 /// The frames that a stalled server has received, and handles only in `end_stall`. By then, the
@@ -126,7 +129,17 @@ pub(crate) struct Backup(usize);
 
 impl JournaledServer {
     pub(crate) fn new(options: Options) -> Self {
-        Self { server: Server::new(options, SEED), journal: Vec::new(), restores: 0, stall: None }
+        Self { server: Server::new(options, SEED), journal: Vec::new(), restores: 0, stall: None, created_nodes: None }
+    }
+
+    /// Begins to record the nodes that clients create, so that a test sees short-lived ones too.
+    pub(crate) fn record_created_nodes(&mut self) {
+        self.created_nodes = Some(BTreeMap::new());
+    }
+
+    /// Returns the recorded nodes in the order of their creation, each in its first state.
+    pub(crate) fn created_nodes(&self) -> Vec<NodeInfo> {
+        self.created_nodes.as_ref().expect("the server records no nodes").values().cloned().collect()
     }
 
     /// Calls `input` on the server, and records the call so that `restore` can replay it.
@@ -255,7 +268,12 @@ impl JournaledServer {
     }
 
     fn handle_frame(&mut self, connection: ConnectionId, frame: BytesMut, now: Instant) {
+        let zxid_before = self.zxid();
         self.call_journaled(move |server| server.handle_input(connection, &mut frame.clone(), now));
+        let Some(created_nodes) = &mut self.created_nodes else { return };
+        for node in self.server.dump("/").into_iter().filter(|node| node.stat.czxid > zxid_before) {
+            created_nodes.insert((node.stat.czxid, node.path.clone()), node);
+        }
     }
 
     pub(crate) fn close(&mut self, connection: Connection) {
