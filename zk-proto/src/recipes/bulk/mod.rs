@@ -70,9 +70,10 @@ const MAX_OPERATIONS: usize = 1000;
 /// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
 ///   expire
 ///
-/// This is not one transaction: other clients may see some of the writes before the rest. For a
-/// single transaction, use [`Client::multi`]. For writes that come from many tasks, use a
-/// [`WriteBatcher`].
+/// This is not one transaction: other clients may see some of the writes before the rest, and later
+/// writes are applied even if earlier ones were lost. So write a marker such as `ready` only after
+/// you have checked all results. For a single transaction, use [`Client::multi`]. For writes that
+/// come from many tasks, use a [`WriteBatcher`].
 ///
 /// # What it costs the servers
 ///

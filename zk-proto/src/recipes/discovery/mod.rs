@@ -144,14 +144,21 @@ impl Discovery {
 
     /// Sets the ACL of the instances' nodes, and of the nodes above them that the client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
+    ///
+    /// A static or permanent instance that already exists keeps its ACL. To change it, call
+    /// [`Client::set_acl`], or unregister the instance first.
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
         self
     }
 
     /// Sets what happens when another process has registered an instance of the same service and
-    /// id. Default: the client waits until that registration is gone, and
-    /// [warns](OnForeign::Wait) after two session timeouts.
+    /// id. Default: the client waits until that registration is gone, and [warns](OnForeign::Wait)
+    /// after two session timeouts.
+    ///
+    /// This detects only a duplicate of the type [`Dynamic`](ServiceType::Dynamic). Sequential
+    /// instances with the same id are both listed. Static and permanent ones share a node, and by
+    /// default keep overwriting each other's data. So give each process its own id.
     pub fn on_foreign(mut self, policy: OnForeign) -> Self {
         self.on_foreign = policy;
         self

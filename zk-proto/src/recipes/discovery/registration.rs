@@ -89,6 +89,9 @@ impl ServiceRegistration {
     /// connection, and also registers the changed instance in later sessions (CURATOR-146). The
     /// service, the id and the type cannot be changed.
     ///
+    /// **Await [`registered`](Self::registered) before you drop the registration or close the
+    /// client.** Otherwise the change can be lost, and a static instance stays as it was.
+    ///
     /// The registration is locked while `change` runs, so the function must not call its methods.
     pub fn update(&self, change: impl FnOnce(&mut ServiceInstance)) {
         let mut desired = self.lock_desired();
@@ -101,7 +104,7 @@ impl ServiceRegistration {
     }
 
     /// Returns the state of the registration. It is [`Blocked`](KeptState::Blocked) when another
-    /// process has registered the same id.
+    /// process has registered a [dynamic](super::Discovery::on_foreign) instance with the same id.
     pub fn state(&self) -> KeptState {
         self.node.state()
     }
@@ -112,7 +115,8 @@ impl ServiceRegistration {
     }
 
     /// Waits until the instance is registered as it was set last. If another process has registered
-    /// the same id, this [by default](Discovery::on_foreign) waits until that registration is gone.
+    /// a dynamic instance with the same id, this [by default](Discovery::on_foreign) waits until
+    /// that registration is gone.
     ///
     /// **Keep the registration in a variable:** a [`Presence`] is not a guard.
     /// `register(..)?.registered().await?;` unregisters a dynamic instance at the semicolon.

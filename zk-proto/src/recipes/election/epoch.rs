@@ -74,8 +74,9 @@ impl Candidate {
     /// where fencing tokens do not suffice because they are not consecutive.
     ///
     /// The node at `path` stores the epoch. The first call in a term increments it, in a
-    /// transaction that also [checks](Term::check) that the term is not over. Further calls in the
-    /// same term return the same number.
+    /// transaction that also [checks](Term::check) that the term is not over. Further calls for the
+    /// same term return the same number, until the next term has taken its own. So a successful
+    /// call does not prove that the candidate still leads.
     ///
     /// Each leader must call this before it does anything else. A term without this call gets no
     /// number, so the epochs do not show that it existed.
@@ -85,8 +86,9 @@ impl Candidate {
     ///
     /// # Errors
     ///
-    /// * [`EpochError::Client`] if the term is over. It contains [`Error::SessionChanged`], or
-    ///   [`NoNode`](ErrorCode::NoNode) for the first operation of the transaction.
+    /// * [`EpochError::Client`] if the term's session has ended, or its node is gone before it has
+    ///   a number. It contains [`Error::SessionChanged`], or [`NoNode`](ErrorCode::NoNode) for the
+    ///   first operation of the transaction.
     /// * [`EpochError::Client`] with any other error that the server returns.
     /// * [`EpochError::Foreign`] or [`EpochError::Exhausted`] if the node's data cannot be
     ///   incremented.

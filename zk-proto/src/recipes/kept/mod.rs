@@ -100,8 +100,9 @@ const TOUCH: &str = "touch";
 ///   number, the client first finishes the create, and then deletes the node.
 ///
 /// ZooKeeper has no delete that is conditional on a node's `czxid`. So there is a race between the
-/// client's check of a node and its delete. If another client replaces the node in that moment, by
-/// a node with the same name and version, this client deletes the new node.
+/// client's check of a node and its delete. If another client replaces the node in that time, by a
+/// node with the same name and version, this client deletes the new node. If the connection breaks
+/// between the two, that time includes the outage.
 ///
 /// # Layout
 ///
@@ -226,6 +227,9 @@ impl KeptNode {
     /// and its parent. The client creates both nodes in one transaction, because a crash between
     /// two creates would leave a childless node for ever (ZOOKEEPER-3546). The server checks for
     /// expired nodes once a minute.
+    ///
+    /// A persistent node that already exists at the path gets no TTL, and never expires. Delete it
+    /// first.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.mode(KeptMode::Ttl(ttl))
     }
