@@ -69,8 +69,9 @@ const TOUCH: &str = "touch";
 ///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may have expired
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
-/// * **[`Kept`] dropped, or [`Kept::remove`] cancelled**: deletes an ephemeral node of this
-///   session in the background, even if its create is still in flight; other nodes stay
+/// * **[`Kept`] dropped**: deletes an ephemeral node of this session in the background, even if its
+///   create is still in flight; other nodes stay
+/// * **[`Kept::remove`] cancelled or timed out**: finishes the removal in the background
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
 ///   server then deletes its ephemeral node
 /// * **another client deletes the node**: creates it again, with a growing back-off if that keeps
@@ -99,8 +100,9 @@ const TOUCH: &str = "touch";
 ///   number, the client first finishes the create, and then deletes the node.
 ///
 /// ZooKeeper has no delete that is conditional on a node's `czxid`. So there is a race between the
-/// client's check of a node and its delete. If another client replaces the node in that moment, by
-/// a node with the same name and version, this client deletes the new node.
+/// client's check of a node and its delete. If another client replaces the node in that time, by a
+/// node with the same name and version, this client deletes the new node. If the connection breaks
+/// between the two, that time includes the outage.
 ///
 /// # Layout
 ///
@@ -225,6 +227,9 @@ impl KeptNode {
     /// and its parent. The client creates both nodes in one transaction, because a crash between
     /// two creates would leave a childless node for ever (ZOOKEEPER-3546). The server checks for
     /// expired nodes once a minute.
+    ///
+    /// A persistent node that already exists at the path gets no TTL, and never expires. Delete it
+    /// first.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.mode(KeptMode::Ttl(ttl))
     }
