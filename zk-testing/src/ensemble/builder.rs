@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::{OsStr, OsString},
     io,
     path::{Path, PathBuf},
     time::Duration,
@@ -49,6 +50,7 @@ pub struct Builder {
     pub(super) jaas: Option<String>,
     pub(super) tls: Option<Tls>,
     pub(super) are_peers_proxied: bool,
+    class_path: Option<OsString>,
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +69,7 @@ impl Builder {
             jaas: None,
             tls: None,
             are_peers_proxied: false,
+            class_path: None,
         };
         builder
             .tick_time(Duration::from_millis(500))
@@ -204,6 +207,13 @@ impl Builder {
         self
     }
 
+    /// Sets the class path of ZooKeeper. `None`, the default, uses the installed release.
+    #[doc(hidden)]
+    pub fn class_path(mut self, class_path: Option<&OsStr>) -> Self {
+        self.class_path = class_path.map(OsStr::to_owned);
+        self
+    }
+
     /// Starts a single server and waits until it serves.
     ///
     /// # Errors
@@ -211,7 +221,7 @@ impl Builder {
     /// Fails when Java or ZooKeeper is not installed, or when the server does not come up, with the
     /// end of its log.
     pub fn start(&self) -> io::Result<Server> {
-        let java = Java::find()?;
+        let java = Java::find_with(self.class_path.as_deref())?;
         on_free_ports(|| {
             let server = Server::new(&java, ServerConfig::new(self, Role::Standalone { client_port: free_port()? })?)?;
             // `Server::new` only writes the files, so this is the first start.
@@ -231,7 +241,7 @@ impl Builder {
     /// Panics if `size` is zero.
     pub fn start_ensemble(&self, size: usize) -> io::Result<Ensemble> {
         assert!(size > 0, "an ensemble has at least one server");
-        let java = Java::find()?;
+        let java = Java::find_with(self.class_path.as_deref())?;
         let is_before_3_5 = java.is_before_3_5()?;
         on_free_ports(|| {
             let members = (1..=size).map(Member::new).collect::<io::Result<Vec<_>>>()?;

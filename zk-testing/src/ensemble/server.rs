@@ -1,6 +1,7 @@
 //! A single ZooKeeper server, which tests can stop, pause and restart.
 
 use std::{
+    ffi::OsStr,
     fmt, io,
     net::{SocketAddr, TcpStream},
     path::PathBuf,
@@ -34,7 +35,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// it is down. Dropping it kills the process and removes the directory; if that happens in a panic,
 /// the end of the log is printed.
 pub struct Server {
-    java: Java,
+    java: Mutex<Java>,
     config: ServerConfig,
     run: Mutex<Option<Run>>,
     files: Files,
@@ -62,7 +63,7 @@ impl Server {
     pub(super) fn new(java: &Java, config: ServerConfig) -> io::Result<Self> {
         let files = Files::new()?;
         files.write(&config)?;
-        Ok(Self { java: java.clone(), config, run: Mutex::new(None), files })
+        Ok(Self { java: Mutex::new(java.clone()), config, run: Mutex::new(None), files })
     }
 
     /// Returns the address for clients.
@@ -159,6 +160,19 @@ impl Server {
         })
     }
 
+    /// Sets the class path for the next start, as [`Builder::class_path`] does for the first. The
+    /// configuration stays as it was written for the first release. Later releases accept that of
+    /// 3.4, but 3.4 does not accept theirs.
+    ///
+    /// # Errors
+    ///
+    /// Fails when Java or ZooKeeper is not installed.
+    #[doc(hidden)]
+    pub fn set_class_path(&self, class_path: Option<&OsStr>) -> io::Result<()> {
+        *self.java() = Java::find_with(class_path)?;
+        Ok(())
+    }
+
     /// Deletes all data of a server that was stopped or killed.
     ///
     /// # Errors
@@ -237,7 +251,7 @@ impl Server {
         }
         let (log, log_start) = self.files.open_log()?;
         let system_properties = self.config.system_properties(&self.files.jaas(), &self.files.hosts());
-        let command = self.java.command(&system_properties, &self.files.configuration());
+        let command = self.java().command(&system_properties, &self.files.configuration());
         let process = Process::start(&command, self.config.env(), self.files.directory(), &log)?;
         *run = Some(Run { process, log_start });
         Ok(())
@@ -329,6 +343,10 @@ impl Server {
             Some(run) => act(run.process),
             None => Err(self.error_with_log(io::ErrorKind::NotConnected, "is not running")),
         }
+    }
+
+    fn java(&self) -> MutexGuard<'_, Java> {
+        self.java.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn current_run(&self) -> MutexGuard<'_, Option<Run>> {

@@ -1,9 +1,10 @@
 //! Finds Java and ZooKeeper, and builds the command line of a server.
 
-use std::ffi::OsString;
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 use std::{env, io};
 
 const MAIN_CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
@@ -47,6 +48,14 @@ impl Java {
         Ok(Self { program: program()?, class_path: class_path()? })
     }
 
+    /// Like [`find`](Self::find), but takes ZooKeeper from `class_path` if there is one.
+    pub(crate) fn find_with(class_path: Option<&OsStr>) -> io::Result<Self> {
+        match class_path {
+            Some(class_path) => Ok(Self { program: program()?, class_path: class_path.to_owned() }),
+            None => Self::find(),
+        }
+    }
+
     /// Returns whether this is ZooKeeper 3.4 or older. An unrecognized version counts as newer.
     /// Caches the answer.
     ///
@@ -54,15 +63,16 @@ impl Java {
     ///
     /// Fails when Java does not start.
     pub(crate) fn is_before_3_5(&self) -> io::Result<bool> {
-        static IS_BEFORE_3_5: OnceLock<bool> = OnceLock::new();
-        if let Some(known) = IS_BEFORE_3_5.get() {
+        static IS_BEFORE_3_5: Mutex<BTreeMap<OsString, bool>> = Mutex::new(BTreeMap::new());
+        let mut by_class_path = IS_BEFORE_3_5.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = by_class_path.get(&self.class_path) {
             return Ok(*known);
         }
         let mut command = Command::new(&self.program);
         command.arg("-cp").arg(&self.class_path).args(["org.apache.zookeeper.Version", "--short"]);
         let version = String::from_utf8_lossy(&command.output()?.stdout).into_owned();
         let minor = version.trim().strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-        Ok(*IS_BEFORE_3_5.get_or_init(|| minor.is_some_and(|minor| minor < 5)))
+        Ok(*by_class_path.entry(self.class_path.clone()).or_insert(minor.is_some_and(|minor| minor < 5)))
     }
 
     pub(crate) fn command<'a>(
