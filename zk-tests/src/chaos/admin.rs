@@ -12,15 +12,19 @@ use zk_proto::recipes::{Queue, WorkQueue};
 use super::history::{FinalState, NodeRevision, writer_of};
 use super::{EPHEMERALS, LOCKS, QUEUE, REGISTERS, SEQUENTIALS, TREE, WORK_QUEUE};
 
+/// Connects a client that may write to servers of any version.
+pub(crate) fn connect(servers: &str) -> io::Result<Client> {
+    let builder = zk_blocking::builder(servers).map_err(io::Error::other)?.compatible_with_3_4();
+    builder.session_timeout(Duration::from_secs(30)).connect().wait().map_err(io::Error::other)
+}
+
 pub(crate) struct Admin {
     client: Client,
 }
 
 impl Admin {
     pub(crate) fn connect(servers: &str) -> io::Result<Self> {
-        let builder = zk_blocking::builder(servers).map_err(io::Error::other)?;
-        let connected = builder.session_timeout(Duration::from_secs(30)).connect().wait();
-        Ok(Self { client: connected.map_err(io::Error::other)? })
+        Ok(Self { client: connect(servers)? })
     }
 
     /// Creates the nodes that exist throughout a run: the parents, the registers, a node of its own

@@ -10,6 +10,7 @@ use std::time::Duration;
 use zk_testing::ensemble::Direction;
 use zk_testing::sim::Rng;
 
+use super::client_process::Writes;
 use super::testbed::Testbed;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -228,7 +229,7 @@ pub(super) fn inject_client_fault(
         Fault::ClientsKilled => {
             testbed.kill_process(process_index)?;
             sleep(rng.millis(100, 3_000));
-            testbed.start_process(process_index)?;
+            testbed.start_process(process_index, Writes::Default)?;
         }
         // The rest are server faults.
         _ => {}

@@ -88,6 +88,10 @@ pub(crate) enum Call {
         /// The operation that put the item.
         item: OpId,
     },
+    /// Uses a recipe from start to end on a new path. The clients check the results themselves.
+    Round {
+        recipe: String,
+    },
 }
 
 /// One node of a [`Call::Set`].

@@ -22,6 +22,7 @@ mod plan;
 mod run;
 mod schedule;
 mod testbed;
+pub mod upgrades;
 
 use std::{env, error::Error, process::ExitCode};
 
@@ -35,6 +36,8 @@ const TREE: &str = "/chaos/tree";
 const EPHEMERALS: &str = "/chaos/eph";
 /// The parent of the clients' sequential nodes.
 const SEQUENTIALS: &str = "/chaos/log";
+/// The parent of the nodes of [rounds](history::Call::Round).
+const ROUNDS: &str = "/chaos/rounds";
 const QUEUE: &str = "/chaos/fifo";
 const WORK_QUEUE: &str = "/chaos/work";
 /// Locks, each with the node that it guards.

@@ -30,29 +30,42 @@ pub(crate) struct Plan {
     pub(crate) adapters: Vec<Adapter>,
     pub(crate) clients: u32,
     pub(crate) rate: u32,
+    /// Multiplies all pauses between operations, and so also divides `rate`. No flag sets this.
+    pub(crate) pause_factor: u32,
     pub(crate) has_server_faults: bool,
     pub(crate) has_client_faults: bool,
     pub(crate) session_timeout: Duration,
+    /// Whether clients also run [rounds](super::history::Call::Round) of every recipe. No flag sets
+    /// this, because rounds trust `sync`, which a deposed leader breaks.
+    pub(crate) has_rounds: bool,
     pub(crate) out: PathBuf,
     pub(crate) mistake: Option<String>,
 }
 
-impl Plan {
-    /// Parses flags. The error names the wrong one.
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut plan = Self {
+impl Default for Plan {
+    fn default() -> Self {
+        Self {
             duration: Duration::from_secs(600),
             seed: 1,
             servers: 3,
             adapters: Adapter::ALL.to_vec(),
             clients: 3,
             rate: 600,
+            pause_factor: 1,
             has_server_faults: true,
             has_client_faults: true,
             session_timeout: Duration::from_secs(6),
+            has_rounds: false,
             out: PathBuf::from("target/chaos"),
             mistake: None,
-        };
+        }
+    }
+}
+
+impl Plan {
+    /// Parses flags. The error names the wrong one.
+    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
+        let mut plan = Self::default();
         while let Some(flag) = args.next() {
             let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
             plan.set(&flag, &value).map_err(|error| format!("{flag}: {error}"))?;

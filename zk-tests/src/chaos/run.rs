@@ -1,6 +1,7 @@
 //! One chaos run: starts servers and clients, injects faults, and checks the history.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -13,10 +14,10 @@ use zk_testing::ensemble::Ensemble;
 use super::EPHEMERALS;
 use super::admin::Admin;
 use super::check::{Violation, check};
-use super::client_process::{COMPARE, EXIT, FINISH};
+use super::client_process::{COMPARE, EXIT, FINISH, Writes};
 use super::history::{History, Op};
 use super::plan::Plan;
-use super::schedule::{FaultPeriod, FaultSchedule};
+use super::schedule::FaultSchedule;
 use super::testbed::Testbed;
 
 /// How long the servers may take to recover after the last fault.
@@ -46,18 +47,30 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     let mut violations = Vec::new();
     let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
 
-    // Check the history even if `outcome` is an error, because a violation may have caused it.
-    let mut history = testbed.collector.lock_history();
     // Some faults can leave a deposed leader that still answers, with stale data. That is not a
     // client bug, so the checkers need to know when it was possible.
-    history.old_leader_periods = schedule.old_leader_periods();
+    testbed.collector.lock_history().old_leader_periods = schedule.old_leader_periods();
+    let faults = schedule.periods();
+    conclude(plan, &testbed, &faults, violations, outcome)
+}
+
+/// Checks the history of a run that has ended with `outcome`, and prints the result. `violations`
+/// are those that the run has found itself. Returns and fails as [`run`] does.
+pub(crate) fn conclude(
+    plan: &Plan,
+    testbed: &Testbed,
+    faults: &[impl Display],
+    mut violations: Vec<Violation>,
+    outcome: io::Result<()>,
+) -> io::Result<bool> {
+    // Check the history even if `outcome` is an error, because a violation may have caused it.
+    let mut history = testbed.collector.lock_history();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
     let (found, comparison_counts) = check(&history);
     violations.extend(found);
     violations.sort();
     violations.dedup();
     print_checks_and_violations(&comparison_counts, &violations);
-    let faults = schedule.periods();
     println!(
         "seed {}: {} operations, {} faults, {} violations",
         plan.seed,
@@ -67,7 +80,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     );
     if !violations.is_empty() {
         eprintln!("saving the history and the servers' logs in {}", plan.out.display());
-        let saved = save(&plan.out, &history, &faults, &testbed.ensemble);
+        let saved = save(&plan.out, &history, faults, &testbed.ensemble);
         // Returning an error would mark the run as inconclusive, although it has found violations.
         // So an error from saving or from the run is only printed.
         if let Err(error) = saved.and(outcome) {
@@ -126,7 +139,8 @@ impl<'scope> ProcessOwner<'scope> {
         let (faults_ended_sender, faults_ended) = mpsc::channel();
         let (keep_alive, keep_alive_dropped) = mpsc::channel::<()>();
         let thread = scope.spawn(move || {
-            let started = (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process));
+            let started =
+                (0..testbed.processes.len()).try_for_each(|process| testbed.start_process(process, Writes::Default));
             _ = startup_ended.send(());
             let outcome = started.and_then(|()| inject_client_faults(plan, testbed, schedule));
             if outcome.is_err() {
@@ -194,19 +208,20 @@ fn wait_for_end_of_run(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule)
     let end = Instant::now() + plan.duration;
     while Instant::now() < end && !schedule.has_failed() {
         thread::sleep(Duration::from_millis(100));
-        if let Some(process) = testbed.processes.iter().find(|process| process.has_ended()) {
-            return Some(Violation::new(
-                "alive",
-                format!("the process on {} has ended by itself", process.adapter.name()),
-                [],
-            ));
+        if let Some(violation) = check_processes_alive(testbed) {
+            return Some(violation);
         }
     }
     None
 }
 
+pub(crate) fn check_processes_alive(testbed: &Testbed) -> Option<Violation> {
+    let process = testbed.processes.iter().find(|process| process.has_ended())?;
+    Some(Violation::new("alive", format!("the process on {} has ended by itself", process.adapter.name()), []))
+}
+
 /// Ends all faults, lets the clients finish and exit, and adds the final state to the history.
-fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Violation>) -> io::Result<()> {
+pub(crate) fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Violation>) -> io::Result<()> {
     testbed.heal()?;
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
@@ -262,7 +277,7 @@ fn latest_incarnation(ops: &BTreeMap<u64, Op>, process: u32) -> u32 {
 /// Writes the faults, the operations and the observations to `history.txt`, and the log of each
 /// server beside it. A run is not reproducible, so these files are the only evidence of a
 /// violation.
-fn save(folder: &Path, history: &History, faults: &[FaultPeriod], ensemble: &Ensemble) -> io::Result<()> {
+fn save(folder: &Path, history: &History, faults: &[impl Display], ensemble: &Ensemble) -> io::Result<()> {
     let mut ops: Vec<&Op> = history.ops.values().collect();
     ops.sort_by_key(|op| op.start_time);
     let mut file = BufWriter::new(File::create(folder.join("history.txt"))?);

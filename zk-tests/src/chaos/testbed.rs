@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process as send_signal};
 use zk_testing::ensemble::{Builder, Ensemble, Proxy};
 
-use super::client_process::{Adapter, CONFIG_VARIABLE, ProcessConfig};
+use super::client_process::{Adapter, CONFIG_VARIABLE, ProcessConfig, Writes};
 use super::collector::Collector;
 use super::plan::Plan;
 
@@ -40,7 +40,11 @@ impl Testbed {
         let builder = Builder::new().tick_time(Duration::from_millis(500));
         // Proxies between the servers need several loopback addresses, which only Linux has.
         let builder = if cfg!(target_os = "linux") { builder.proxied_peers() } else { builder };
-        let ensemble = builder.start_ensemble(plan.servers)?;
+        Self::around(builder.start_ensemble(plan.servers)?, plan)
+    }
+
+    /// Like [`build`](Self::build), for servers that already run.
+    pub(crate) fn around(ensemble: Ensemble, plan: &Plan) -> io::Result<Self> {
         let collector = Collector::start(plan.adapters.len())?;
         let processes = (0..plan.adapters.len())
             .map(|index| ClientProcess::new(plan, index, &ensemble, &collector))
@@ -52,12 +56,12 @@ impl Testbed {
     ///
     /// Where the system supports it, the child sets a parent-death signal when it starts. It then
     /// dies with the thread that calls this.
-    pub(crate) fn start_process(&self, index: usize) -> io::Result<()> {
+    pub(crate) fn start_process(&self, index: usize, writes: Writes) -> io::Result<()> {
         let process = &self.processes[index];
         let incarnation = process.incarnation.fetch_add(1, Ordering::Relaxed);
         // A different seed for each process and each restart.
         let seed = process.config.seed ^ (u64::from(incarnation) << 32) ^ (index as u64 + 1);
-        let config = ProcessConfig { incarnation, seed, ..process.config.clone() };
+        let config = ProcessConfig { incarnation, seed, writes, ..process.config.clone() };
         let child = Command::new(std::env::current_exe()?)
             .env(CONFIG_VARIABLE, serde_json::to_string(&config)?)
             .stdin(Stdio::null())
@@ -164,6 +168,9 @@ impl ClientProcess {
             seed: plan.seed,
             clients: plan.clients,
             rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
+            pause_factor: plan.pause_factor,
+            writes: Writes::Default,
+            has_rounds: plan.has_rounds,
             mistake: plan.mistake.clone(),
         };
         let child = Mutex::new(None);
@@ -174,6 +181,14 @@ impl ClientProcess {
     /// Pauses the process. None of its clients runs or handles a timer until `heal`.
     pub(crate) fn pause(&self) {
         self.signal(Signal::STOP);
+    }
+
+    /// Makes the clients use this server and no other, until `heal`.
+    pub(crate) fn confine_to(&self, server: usize) {
+        for (_, proxy) in self.proxies.iter().enumerate().filter(|(index, _)| *index != server) {
+            proxy.refuse();
+            proxy.cut();
+        }
     }
 
     /// Continues the process, and repairs its network.

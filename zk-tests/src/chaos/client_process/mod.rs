@@ -9,6 +9,7 @@ mod adapter;
 mod phase;
 mod recorded_client;
 mod recorder;
+mod rounds;
 mod tasks;
 
 use std::io::{self, BufRead, BufReader};
@@ -22,6 +23,7 @@ use zk_proto::client::Builder;
 use zk_testing::sim::Rng;
 
 pub(crate) use adapter::Adapter;
+pub(crate) use rounds::recipes;
 
 use crate::chaos::history::Record;
 use adapter::AdapterRuntime;
@@ -48,8 +50,20 @@ pub(crate) struct ProcessConfig {
     pub(crate) clients: u32,
     /// The process's operations per second on registers.
     pub(crate) rate: u32,
+    /// Multiplies all pauses between operations.
+    pub(crate) pause_factor: u32,
+    pub(crate) writes: Writes,
+    /// Whether the first two clients also run rounds of every recipe.
+    pub(crate) has_rounds: bool,
     /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
     pub(crate) mistake: Option<String>,
+}
+
+/// The writes that clients may send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Writes {
+    Default,
+    CompatibleWith34,
 }
 
 /// The main process sends these commands in this order, one per line. Each begins the `Phase` of
@@ -88,9 +102,12 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     for number in 0..config.clients {
         let builder = Builder::new(&config.servers).map_err(io::Error::other)?;
         let builder = builder.session_timeout(config.session_timeout).random_seed(rng.seed());
-        let client = runtime.client(builder);
-        clients.push(client.clone());
+        let client = runtime.client(match config.writes {
+            Writes::Default => builder,
+            Writes::CompatibleWith34 => builder.compatible_with_3_4(),
+        });
         let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phase.clone()));
+        clients.push(client.clone());
         for task in tasks::workers(&client, &mut rng) {
             workers.spawn(&runtime, task);
         }
@@ -98,6 +115,11 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
             cache_tasks.spawn(&runtime, task);
         }
         runtime.spawn(tasks::record_states(client));
+    }
+    if config.has_rounds {
+        for task in rounds::tasks([&clients[0], &clients[1]], config.writes, &mut rng) {
+            workers.spawn(&runtime, task);
+        }
     }
 
     // The workers end after `FINISH`.
@@ -110,7 +132,7 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     recorder.send(&Record::PhaseDone);
     phase.wait_for(Phase::Exit);
 
-    runtime.close(clients);
+    runtime.close(clients.iter().map(|client| client.zk.clone()).collect());
     Ok(())
 }
 

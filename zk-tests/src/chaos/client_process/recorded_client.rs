@@ -35,6 +35,7 @@ pub(super) struct RecordedClient {
     pub(super) own_register: String,
     /// The average pause between operations on registers.
     pub(super) mean_pause: Duration,
+    pause_factor: u32,
     recorder: Arc<Recorder>,
     phase: Arc<SharedPhase>,
     /// The nanoseconds to add to a time of the driver's clock to get a time of the history's clock
@@ -59,6 +60,7 @@ impl RecordedClient {
             client_id: client_id(config.incarnation, config.process + 1, number),
             own_register: format!("/chaos/own/{}-{number}", config.process),
             mean_pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
+            pause_factor: config.pause_factor,
             recorder,
             phase,
             clock_offset: AtomicU64::new(UNMEASURED),
@@ -73,9 +75,9 @@ impl RecordedClient {
         self.phase.get()
     }
 
-    /// Sleeps, but no longer than [`Phase::Run`] lasts.
+    /// Sleeps for `pause` times the process's factor, but no longer than [`Phase::Run`] lasts.
     pub(super) async fn pause(&self, pause: Duration) {
-        let mut left = pause;
+        let mut left = pause * self.pause_factor;
         while self.is_workload_running() && !left.is_zero() {
             let step = left.min(Duration::from_millis(200));
             left -= step;
@@ -142,15 +144,7 @@ impl RecordedClient {
         to_outcome: impl FnOnce(&T) -> Outcome,
     ) -> Result<T, Error> {
         let is_read = matches!(call, Call::Get { .. });
-        let session = session.map_or(0, |session| session.0);
-        self.recorder.send(&Record::Began(Op {
-            id,
-            client_id: self.client_id,
-            session,
-            call,
-            start_time: now(),
-            end: None,
-        }));
+        self.record_start(id, session, call);
         let result = work.await;
         let outcome = match &result {
             Ok(answer) => to_outcome(answer),
@@ -161,12 +155,22 @@ impl RecordedClient {
             Err(error) if error.is_certainly_not_applied() => Outcome::Refused(error.to_string()),
             Err(error) => Outcome::Unknown(error.to_string()),
         };
-        self.recorder.send(&Record::Ended(id, now(), outcome));
+        self.record_end(id, outcome);
         if let Err(Error::Malformed(error)) = &result {
             self.report_violation(format!("op {id}: {error}"));
         }
         self.measure_clock_offset();
         result
+    }
+
+    pub(super) fn record_start(&self, id: OpId, session: Option<SessionId>, call: Call) {
+        let session = session.map_or(0, |session| session.0);
+        let op = Op { id, client_id: self.client_id, session, call, start_time: now(), end: None };
+        self.recorder.send(&Record::Began(op));
+    }
+
+    pub(super) fn record_end(&self, id: OpId, outcome: Outcome) {
+        self.recorder.send(&Record::Ended(id, now(), outcome));
     }
 
     /// Creates a node at `path(id)`, where `id` is the new operation's id. Returns the created

@@ -1,0 +1,130 @@
+//! What the script of a round works with, and how it fails.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use zk_proto::{
+    client::{Call, Client, Error},
+    code::ErrorCode,
+    recipes::{NumberError, Outcome, Reason, SemaphoreError},
+    request::{Multi, OpResult},
+};
+
+use crate::chaos::client_process::Writes;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) type Verdict<T = ()> = Result<T, Failure>;
+
+pub(super) enum Failure {
+    /// A lost connection or session has ended the round early, which is allowed.
+    Interrupted(String),
+    /// A guarantee is broken, or a call has failed in a way that no restart explains.
+    Wrong(String),
+}
+
+pub(super) struct Round {
+    pub(super) actor: Client,
+    pub(super) witness: Client,
+    /// The path for the recipe. Its parent belongs to this round too, and neither exists at first.
+    pub(super) path: String,
+    pub(super) writes: Writes,
+    /// The node that a holder creates, beside `path`.
+    proof: String,
+    linger_time: Duration,
+}
+
+impl Round {
+    pub(super) fn new(actor: &Client, witness: &Client, root: &str, writes: Writes, linger_time: Duration) -> Self {
+        Self {
+            actor: actor.clone(),
+            witness: witness.clone(),
+            path: format!("{root}/recipe"),
+            writes,
+            proof: format!("{root}/proof"),
+            linger_time,
+        }
+    }
+
+    pub(super) fn child(&self, name: &str) -> String {
+        format!("{}/{name}", self.path)
+    }
+
+    /// Waits for some seconds. Afterwards, the witness reads all writes that were acknowledged.
+    pub(super) async fn linger(&self) -> Verdict {
+        self.actor.sleep(self.linger_time).await?;
+        Ok(self.witness.sync("/").await?)
+    }
+
+    /// Waits until a view shows something.
+    pub(super) async fn wait_until(&self, is_shown: impl Fn() -> bool) -> Verdict {
+        while !is_shown() {
+            self.witness.sleep(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the witness has not become a second holder. `transaction` is that of the actor's
+    /// guard: if it succeeds, the actor has been a holder all along.
+    pub(super) async fn check_sole_holder<'a>(
+        &'a self,
+        transaction: Call<'a, Multi<'a>, Vec<OpResult>>,
+        has_witness_acquired: bool,
+    ) -> Verdict {
+        match transaction.create(&self.proof, b"").await {
+            Ok(_) if has_witness_acquired => Err(Failure::Wrong("there were two holders".to_owned())),
+            Ok(_) => Ok(()),
+            Err(error) if error.code() == Some(ErrorCode::NoNode) => {
+                Err(Failure::Interrupted("the holder has lost its node".to_owned()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+pub(super) fn check_equal<T: PartialEq + Debug>(what: &str, found: T, expected: T) -> Verdict {
+    if found == expected {
+        Ok(())
+    } else {
+        Err(Failure::Wrong(format!("{what}: {found:?}, but expected {expected:?}")))
+    }
+}
+
+/// Returns the result of a write that has no reason to be declined.
+pub(super) fn applied<T>(outcome: Outcome<T>) -> Verdict<T> {
+    match outcome {
+        Outcome::Applied(result) => Ok(result),
+        Outcome::NotApplied(Reason::Declined) => Err(Failure::Wrong("the write was declined".to_owned())),
+        Outcome::NotApplied(_) => Err(Failure::Interrupted("the write was given up".to_owned())),
+        Outcome::Unknown => Err(Failure::Interrupted("the outcome of the write is unknown".to_owned())),
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        if error.is_transient() || matches!(error, Error::SessionChanged | Error::LostRepeatedly { .. }) {
+            Self::Interrupted(error.to_string())
+        } else {
+            Self::Wrong(error.to_string())
+        }
+    }
+}
+
+impl From<SemaphoreError> for Failure {
+    fn from(error: SemaphoreError) -> Self {
+        match error {
+            SemaphoreError::Client(error) => error.into(),
+            _ => Self::Wrong(error.to_string()),
+        }
+    }
+}
+
+impl From<NumberError> for Failure {
+    fn from(error: NumberError) -> Self {
+        match error {
+            NumberError::Client(error) => error.into(),
+            NumberError::GaveUp => Self::Interrupted(error.to_string()),
+            _ => Self::Wrong(error.to_string()),
+        }
+    }
+}
