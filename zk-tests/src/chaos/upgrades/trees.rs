@@ -18,8 +18,9 @@ const MARKER: &str = "/chaos";
 /// How long to try. This includes the expiry of the paused clients' sessions, and an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(240);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long there must be no transaction before reading is worth an attempt.
-const QUIET_TIME: Duration = Duration::from_millis(300);
+/// How long there must be no transaction before reading is worth an attempt. The leader looks for
+/// empty containers once a second.
+const QUIET_TIME: Duration = Duration::from_millis(1_300);
 
 /// The data, `Stat` and ACL of each node, by path.
 pub(super) type Tree = BTreeMap<String, Result<(NodeData, Vec<Acl>), Error>>;
