@@ -14,6 +14,7 @@ mod mio_driver;
 mod nested;
 mod prelude;
 mod sharing;
+mod slow_connects;
 mod smoke;
 mod system_calls;
 
