@@ -45,20 +45,26 @@ jobs:
       - run: .ci/install kerberos
       - run: .ci/run --strict ${{ matrix.stages }}
 
-  # Other systems: all tests compile, and those that need no real ZooKeeper run.
-  platforms:
-    strategy:
-      fail-fast: false
-      matrix:
-        os: [macos-latest, windows-latest]
-    runs-on: ${{ matrix.os }}
+  # What a contributor runs first. Tests that need a missing program, such as ZooKeeper, skip themselves.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo test
+
+  # All tests compile, and those that need neither Unix nor a real ZooKeeper run.
+  windows:
+    runs-on: windows-latest
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --no-run
-      - run: cargo test --lib --test protocol --test client
+      - run: cargo test --lib --test protocol --test client --test cli
       - run: cargo test --test conformance -- --skip real
 
   msrv:

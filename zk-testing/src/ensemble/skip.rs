@@ -39,3 +39,23 @@ pub fn without_server() -> bool {
 pub fn without_program(name: &str) -> bool {
     without(name, env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|folder| folder.join(name).is_file()))
 }
+
+/// As [`without`], for `count` file descriptors. First raises the process's limit as far as needed
+/// and allowed: on macOS, it is 256 by default.
+pub fn without_descriptors(count: u64) -> bool {
+    without(&format!("{count} file descriptors"), raise_descriptor_limit(count))
+}
+
+#[cfg(unix)]
+fn raise_descriptor_limit(count: u64) -> bool {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    current.is_none_or(|current| current >= count)
+        || setrlimit(Resource::Nofile, Rlimit { current: Some(count), maximum }).is_ok()
+}
+
+/// Windows has no such limit.
+#[cfg(not(unix))]
+fn raise_descriptor_limit(_: u64) -> bool {
+    true
+}

@@ -11,7 +11,7 @@ use zk_proto::{
     code::{CreateMode, OpCode},
     record::CreateResponse,
 };
-use zk_testing::TestServer;
+use zk_testing::{TestServer, ensemble::skip};
 
 use crate::memory_client::{Client, create_request, read_request, read_request_with_watch, text};
 
@@ -177,6 +177,10 @@ fn a_slow_reader_blocks_no_other_client_and_loses_no_reply() {
 
 #[test]
 fn an_event_reaches_hundreds_of_connections() {
+    // Both ends of each connection are in this process, and other tests run at the same time.
+    if skip::without_descriptors(2048) {
+        return;
+    }
     let server = TestServer::start().unwrap();
     let mut clients: Vec<_> = (0..500).map(|_| Client::connect(server.address())).collect();
     for client in &mut clients {

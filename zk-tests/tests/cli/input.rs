@@ -86,6 +86,7 @@ fn a_field_that_import_does_not_know_is_refused_before_anything_is_written() {
     zk.run_with_stdin("import --overwrite /t", twice).fails(exit::ERROR, &["duplicate field \"data\""]);
 }
 
+#[cfg(unix)]
 #[test]
 fn a_node_is_not_emptied_by_a_pipe_from_a_failed_program() {
     let (_server, zk) = in_memory();

@@ -5,29 +5,35 @@
 //! sequential child gets. ZooKeeper has no request to set that, so `zk` advances it by creating and
 //! deleting a child. Each such pair is a *step*.
 
-// The tests send signals and run shells.
-#![cfg(unix)]
+// Tests that send signals or run shells need Unix, and only they use some of the helpers.
+#![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
 mod commands;
+#[cfg(unix)]
 mod errors;
 mod exit;
 mod incomplete_files;
 mod input;
+#[cfg(unix)]
 mod interactive;
 mod prelude;
+#[cfg(unix)]
 mod restoring;
 mod security;
 mod server_files;
+#[cfg(unix)]
 mod server_memory;
 mod support;
+#[cfg(unix)]
 mod tour;
 mod writes;
 
-use std::{fs, io::ErrorKind, os::unix, path::Path, sync::LazyLock};
-
 /// Returns the path of a symlink named `zk` to the program under test. This package builds it as
 /// `zk-under-test`, because two packages of a workspace cannot both build a binary named `zk`.
+#[cfg(unix)]
 fn zk_binary() -> &'static str {
+    use std::{fs, io::ErrorKind, os::unix, path::Path, sync::LazyLock};
+
     static LINK: LazyLock<String> = LazyLock::new(|| {
         let built = Path::new(env!("CARGO_BIN_EXE_zk-under-test"));
         let link = built.with_file_name("under-test").join("zk");
@@ -38,4 +44,10 @@ fn zk_binary() -> &'static str {
         }
     });
     &LINK
+}
+
+/// On Windows, a symlink needs a privilege, so the program keeps its name.
+#[cfg(not(unix))]
+fn zk_binary() -> &'static str {
+    env!("CARGO_BIN_EXE_zk-under-test")
 }

@@ -1,11 +1,12 @@
 //! Imports that the tests share.
 
+#[cfg(unix)]
+pub(crate) use std::os::unix::process::ExitStatusExt;
 pub(crate) use std::{
     collections::BTreeMap,
     fs,
     io::{Read, Write},
     net::TcpListener,
-    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::Arc,

@@ -1,21 +1,20 @@
 //! Helpers that run `zk` as a child process against test servers, and check its results.
 //!
-//! The Unix tool script(1) provides terminals, so tests that need one are skipped without it.
+//! Linux's script(1) provides terminals, so tests that need one are skipped without it.
 
 use std::{
     env,
     ffi::OsStr,
     fmt, fs,
     io::{BufRead, BufReader, Read, Write},
-    net::{Ipv4Addr, SocketAddr},
-    os::fd::OwnedFd,
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Output, Stdio},
+    sync::LazyLock,
     thread,
     time::{Duration, Instant},
 };
 
-use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
 use serde_json::Value;
 use zk_testing::{
     TestServer,
@@ -87,7 +86,8 @@ impl Zk {
     pub(crate) fn external_command(&self, program: &str) -> Command {
         let programs = Path::new(crate::zk_binary()).parent().unwrap();
         let mut command = isolated_command(program);
-        command.env("PATH", format!("{}:{}", programs.display(), env::var("PATH").unwrap()));
+        let path = env::var_os("PATH").unwrap();
+        command.env("PATH", env::join_paths([programs.into()].into_iter().chain(env::split_paths(&path))).unwrap());
         command.env("ZK_SERVERS", &self.servers).stdin(Stdio::null());
         command
     }
@@ -156,19 +156,34 @@ pub(crate) fn temp_folder(name: &str) -> PathBuf {
     path
 }
 
-/// A port of this process that refuses connections: it is bound, and nothing listens there.
+/// A port of this process that refuses connections. It is the local end of a connection, because
+/// macOS does not answer at all for a socket that is only bound.
 pub(crate) struct ClosedPort {
     pub(crate) address: SocketAddr,
-    _socket: OwnedFd,
+    _ends: (TcpStream, TcpListener),
 }
 
 impl ClosedPort {
     pub(crate) fn new() -> Self {
-        let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
-        bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
-        let address = getsockname(&socket).unwrap().try_into().unwrap();
-        Self { address, _socket: socket }
+        let peer = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let stream = connect_from_own_port(peer.local_addr().unwrap());
+        Self { address: stream.local_addr().unwrap(), _ends: (stream, peer) }
     }
+}
+
+/// Binds first. Otherwise Linux may give the same port to `zk`, which would connect to itself.
+#[cfg(unix)]
+fn connect_from_own_port(peer: SocketAddr) -> TcpStream {
+    use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
+    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+    bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+    connect(&socket, &peer).unwrap();
+    socket.into()
+}
+
+#[cfg(not(unix))]
+fn connect_from_own_port(peer: SocketAddr) -> TcpStream {
+    TcpStream::connect(peer).unwrap()
 }
 
 pub(crate) fn json_lines(lines: &str) -> Vec<Value> {
@@ -310,6 +325,36 @@ fn next_line(from: &mut impl BufRead) -> String {
     let mut line = String::new();
     from.read_line(&mut line).unwrap();
     line.trim_end_matches('\n').to_string()
+}
+
+/// Returns whether the calling test must be skipped because it cannot have a terminal. macOS has a
+/// `script` with other options, and no `timeout`.
+pub(crate) fn without_terminal() -> bool {
+    static HAS_TERMINAL: LazyLock<bool> = LazyLock::new(|| succeeds(&mut terminal_command("test -t 0")));
+    skip::without("util-linux's script and GNU timeout", *HAS_TERMINAL)
+}
+
+/// Returns whether the calling test must be skipped because OpenSSL is missing. On macOS, `openssl`
+/// is LibreSSL, which has other options.
+pub(crate) fn without_openssl() -> bool {
+    let version = Command::new("openssl").arg("version").output();
+    skip::without("OpenSSL", version.is_ok_and(|output| output.stdout.starts_with(b"OpenSSL")))
+}
+
+/// Returns whether the calling test must be skipped because `unshare` cannot run with these
+/// arguments.
+pub(crate) fn without_namespaces(arguments: &[&str]) -> bool {
+    let is_allowed = succeeds(Command::new("unshare").args(arguments));
+    if !is_allowed {
+        // Not `skip::without`, which fails in CI: no package can grant this permission.
+        let test = thread::current();
+        _ = writeln!(std::io::stderr(), "skipped {}: it needs user namespaces", test.name().unwrap_or("a test"));
+    }
+    !is_allowed
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    command.stdin(Stdio::null()).output().is_ok_and(|output| output.status.success())
 }
 
 /// Returns the command that runs a command line on a terminal, for a minute at most.

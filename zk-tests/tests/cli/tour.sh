@@ -30,7 +30,7 @@ fails 4 zk create /config/db
 fails 4 zk set --version 7 /config/db x
 fails 2 zk set /config/db --versoin=3
 fails 1 zk set /config/db - </dev/null
-EDITOR="sed -i s/db1/db2/" zk edit /config/db
+EDITOR="sh -c 'echo host=db2 > \"\$0\"'" zk edit /config/db
 prints host=db2 zk get /config/db
 
 # Waiting, and being told.

@@ -135,9 +135,12 @@ async fn connect_error_includes_the_connector_error() -> Result<(), Box<dyn std:
 
 #[tokio::test]
 async fn a_detailed_timeout_of_a_lazy_client_names_the_cause_for_each_server() {
-    // A port that is bound but not listening refuses connections.
-    let closed = tokio::net::TcpSocket::new_v4().unwrap();
-    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    // The local end of a connection refuses connections. On macOS, a socket that is only bound
+    // would not answer.
+    let peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let closed = socket.connect(peer.local_addr().unwrap()).await.unwrap();
     let address = closed.local_addr().unwrap().to_string();
     let client = zk_tokio::builder(&address).unwrap().request_timeout(Duration::from_millis(10)).connect_lazy();
     // Once the second dial has begun, the error of the first one is recorded.

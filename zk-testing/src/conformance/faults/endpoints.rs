@@ -13,18 +13,24 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::ensemble::Proxy;
 
-/// A port that refuses connections until this is dropped. Its socket is bound, but does not listen.
-pub(crate) struct ClosedPort(Socket);
+/// A port that refuses connections until this is dropped. It is the local end of a connection,
+/// because macOS does not answer at all for a socket that is only bound.
+pub(crate) struct ClosedPort {
+    socket: Socket,
+    _peer: TcpListener,
+}
 
 impl ClosedPort {
     pub(crate) fn new() -> Self {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
-        Self(socket)
+        let (peer, address) = listen();
+        socket.connect(&address.into()).unwrap();
+        Self { socket, _peer: peer }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.0.local_addr().unwrap().as_socket().unwrap()
+        self.socket.local_addr().unwrap().as_socket().unwrap()
     }
 }
 

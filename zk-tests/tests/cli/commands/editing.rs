@@ -5,6 +5,9 @@ use flate2::read::GzDecoder;
 use super::foreign_exports::gzip;
 use crate::prelude::*;
 
+/// An editor. GNU and BSD disagree on the syntax of `sed -i`.
+const REPLACES_1_WITH_2: &str = r#"sh -c 'printf %s "$(sed s/1/2/ "$0")" > "$0"'"#;
+
 /// Runs `zk edit` with an editor. In an `sh -c` editor, `$0` is the file to edit, and `$PROGRAM` is
 /// the `zk` binary.
 fn edit(zk: &Zk, arguments: &str, editor: &str) -> Outcome {
@@ -18,7 +21,7 @@ fn the_saved_text_of_the_editor_is_written() {
     let (server, zk) = in_memory();
     zk.ok("create /a host=db1");
 
-    edit(&zk, "/a", "sed -i s/1/2/").ok();
+    edit(&zk, "/a", REPLACES_1_WITH_2).ok();
     assert_eq!(zk.ok("get /a"), "host=db2");
 
     // Editors append a final newline. `zk` removes it, because the original data had none.
@@ -72,7 +75,7 @@ fn compressed_data_is_read_edited_and_written() {
     assert_eq!(zk.ok("get --gzip /a"), "host=db1");
     assert_eq!(zk.json("get --gzip /a")[0]["data"], "host=db1");
 
-    edit(&zk, "--gzip /a", "sed -i s/1/2/").ok();
+    edit(&zk, "--gzip /a", REPLACES_1_WITH_2).ok();
     assert_eq!(stored(), "host=db2");
 
     // This fits into a request only after compression.

@@ -408,7 +408,8 @@ fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
     let (server, zk) = in_memory();
     // `cat` fills the standard error pipe, which `zk` shares and the test never reads. Writing the
     // message about the lost lock therefore blocks, but `zk` must still signal the command.
-    let mut running = start_script(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
+    let fill = "(cat /dev/zero >&3 & sleep 0.2; kill $!) 3>&2 2>/dev/null";
+    let mut running = start_script(&zk, "lock /a", &format!("{fill}; {EXITS_ON_SIGNAL}"));
     running.stdout_line();
 
     server.expire_sessions();

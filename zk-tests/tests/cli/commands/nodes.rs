@@ -65,6 +65,7 @@ fn binary_data_round_trips() {
     });
 }
 
+#[cfg(unix)]
 #[test]
 fn an_argument_need_not_be_text() {
     use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
@@ -78,7 +79,7 @@ fn an_argument_need_not_be_text() {
 
 #[test]
 fn a_terminal_gets_no_binary_data() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();

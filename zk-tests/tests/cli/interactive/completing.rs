@@ -20,7 +20,7 @@ fn create_nodes(zk: &Zk) {
 
 #[test]
 fn bash_and_zsh_complete_nodes_options_and_commands() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
@@ -77,7 +77,7 @@ fn fish_completes_nodes_options_and_commands() {
 
 #[test]
 fn the_shell_of_zk_completes_and_keeps_its_history() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
@@ -145,7 +145,7 @@ fn each_shell_inserts_any_name_as_text() {
         options: &'static str,
         setup: &'static str,
     }
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();

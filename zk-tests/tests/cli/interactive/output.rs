@@ -24,6 +24,9 @@ fn output_to_a_closed_pipe_ends_quietly() {
 
 #[test]
 fn a_disk_that_is_full_is_an_error() {
+    if skip::without("/dev/full", Path::new("/dev/full").exists()) {
+        return;
+    }
     let (_server, zk) = in_memory();
     let full = fs::File::options().write(true).open("/dev/full").unwrap();
 
@@ -35,7 +38,7 @@ fn a_disk_that_is_full_is_an_error() {
 
 #[test]
 fn a_long_walk_shows_its_progress_only_on_a_terminal() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (server, zk) = in_memory();

@@ -47,7 +47,7 @@ fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
 
 #[test]
 fn on_a_terminal_a_final_slash_needs_confirmation() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (server, zk) = in_memory();

@@ -10,7 +10,7 @@ const ESCAPED: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
 
 #[test]
 fn control_characters_are_escaped_on_a_terminal() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
@@ -52,7 +52,7 @@ fn control_characters_are_escaped_on_a_terminal() {
 /// look like a hang, so they print the correct usage instead.
 #[test]
 fn on_a_terminal_a_missing_file_argument_is_a_usage_error() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
@@ -71,7 +71,7 @@ fn on_a_terminal_a_missing_file_argument_is_a_usage_error() {
 
 #[test]
 fn create_warns_a_terminal_of_a_server_address_after_the_sequential_flag() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();

@@ -31,7 +31,7 @@ fn with_certificates() -> (TestServer, Zk) {
 
 #[test]
 fn a_certificate_id_matches_javas_spelling_and_is_stored_unchanged() {
-    if skip::without_program("openssl") {
+    if without_openssl() {
         return;
     }
     let (server, zk) = with_certificates();

@@ -71,7 +71,7 @@ fn an_unsupported_setting_is_named_before_any_connection() {
 
 #[test]
 fn passwords_of_stores_and_keys_come_from_variables_and_files() {
-    if skip::without_program("openssl") {
+    if without_openssl() {
         return;
     }
     let authority = Authority::new("an authority");

@@ -3,8 +3,12 @@
 mod access;
 mod acl_syntax;
 mod certificate_ids;
+#[cfg(unix)]
 mod credentials;
 mod forbidden_nodes;
+#[cfg(unix)]
 mod java_files;
+#[cfg(unix)]
 mod layers;
+#[cfg(unix)]
 mod limits;

@@ -34,7 +34,7 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
 
 #[test]
 fn on_a_terminal_the_user_is_asked_once_before_any_change() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (server, zk) = in_memory();

@@ -90,7 +90,7 @@ fn a_dry_run_refuses_the_arguments_that_the_real_run_refuses() {
 
 #[test]
 fn a_dry_run_mentions_the_prompt_without_asking() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (server, zk) = in_memory();

@@ -74,7 +74,7 @@ fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let run = |script: &str| zk.run_in_bash(&format!("cd '{}' && {script}", copy.display()));
     // `zk snapshot --export` reads a server's data files. Damage the newest snapshot among them. An
     // older one and the logs still give the whole tree.
-    run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
+    run(&format!("cp '{stored}'/* . && head -c 200 '{stored}'/snapshot.200000003 > snapshot.200000003")).ok();
     let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
 
     run(&format!("{import} /complete")).warns(&["this snapshot is left out"]);

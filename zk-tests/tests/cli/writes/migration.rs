@@ -255,7 +255,7 @@ fn mirror_follow_reports_when_an_ensemble_is_unreachable_and_when_it_is_back() {
 
 #[test]
 fn mirror_shows_progress_although_nothing_differs() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (server, zk) = in_memory();

@@ -5,12 +5,17 @@ mod acl_protection;
 mod acl_set;
 mod backups;
 mod dry_runs;
+#[cfg(unix)]
 mod joined_exports;
+#[cfg(unix)]
 mod migration;
 mod moving;
+#[cfg(unix)]
 mod random;
 mod reply_hook;
+#[cfg(unix)]
 mod safeguards;
+#[cfg(unix)]
 mod unfinished;
 mod validation;
 

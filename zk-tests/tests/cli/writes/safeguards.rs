@@ -190,7 +190,7 @@ fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
     let backup = temp_file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
     let directory = format!("{backup}.d");
     fs::create_dir_all(format!("{directory}/new")).unwrap();
-    let has_terminal = !skip::without_program("script");
+    let has_terminal = !without_terminal();
     for line in [
         "-s SERVER mirror /template / --other SERVER/all",
         "-s SERVER/all cp -r --overwrite /app /",
@@ -260,7 +260,7 @@ fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
         is_asked: bool,
         is_deleted: bool,
     }
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     for Case { options, answer, is_asked, is_deleted } in [
