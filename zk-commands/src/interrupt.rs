@@ -60,6 +60,12 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<ExitTaskGua
     Ok(guard)
 }
 
+/// Installs the signal handler at once if `zk` is PID 1, as in a container. The kernel discards
+/// each signal for which that process has no handler.
+pub(crate) fn handle_signals_if_pid_one(json: bool) -> Result<(), Failure> {
+    if std::process::id() == 1 { install_handler_once(json) } else { Ok(()) }
+}
+
 fn install_handler_once(json: bool) -> Result<(), Failure> {
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let had_handler = HAS_HANDLER.swap(true, Ordering::Relaxed);

@@ -56,7 +56,7 @@ pub fn main(runtime: &'static (dyn Runtime + Sync), block_on: BlockOn) -> ExitCo
         Err(error) => return note::print_parse_error(&error),
     };
     let json = options.json;
-    let outcome = options.load().and_then(|options| command.run(&options));
+    let outcome = interrupt::handle_signals_if_pid_one(json).and_then(|()| command.run(&options.load()?));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.print(json),

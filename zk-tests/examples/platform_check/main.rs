@@ -23,6 +23,8 @@ fn main() -> Outcome {
             work(&arguments[arguments.len() - 1])
         }
         ["detach", ..] => Ok(Command::new(env::current_exe()?).args(&arguments[1..]).spawn().map(drop)?),
+        #[cfg(windows)]
+        ["escape", ..] => escape(&arguments[1..]),
         ["work", observer] => work(observer),
         _ => Err("usage: see .ci/under-wine".into()),
     }
@@ -32,4 +34,15 @@ fn main() -> Outcome {
 fn work(observer: &str) -> Outcome {
     TcpStream::connect(observer)?.peek(&mut [0])?;
     Ok(())
+}
+
+/// Starts a process outside this one's job if the job allows that, and otherwise inside it, as the
+/// shells of MSYS2 and Cygwin do.
+#[cfg(windows)]
+fn escape(arguments: &[String]) -> Outcome {
+    use std::os::windows::process::CommandExt;
+    const CREATE_BREAKAWAY_FROM_JOB: u32 = 0x0100_0000;
+    let program = env::current_exe()?;
+    let start = |flags| Command::new(&program).args(arguments).creation_flags(flags).spawn();
+    Ok(start(CREATE_BREAKAWAY_FROM_JOB).or_else(|_| start(0)).map(drop)?)
 }

@@ -13,20 +13,20 @@ use crate::prelude::*;
 ///
 /// The word `WORKER` in `start` is replaced by a command that prints its process id and the lock's
 /// node, and sleeps. The script exits on SIGTERM, but the worker ignores that signal.
-fn write_job_script(name: &str, start: &str) -> String {
+pub(super) fn write_job_script(name: &str, start: &str) -> String {
     let worker = r#"sh -c 'trap "" TERM INT; echo $$ $ZK_NODE; exec sleep 60'"#;
     temp_file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
 }
 
 /// Reads the process id and the lock node that a worker prints. Skips messages from `zk` itself.
-fn read_worker_pid_and_lock_node(running: &mut Running) -> (String, String) {
+pub(super) fn read_worker_pid_and_lock_node(running: &mut Running) -> (String, String) {
     let line = std::iter::repeat_with(|| running.stdout_line()).find(|line| !line.starts_with("zk: ")).unwrap();
     let (worker, node) = line.trim_end().split_once(' ').unwrap();
     (worker.to_string(), node.to_string())
 }
 
 /// Returns whether the process with this id exists and is not a zombie (state `Z`).
-fn is_running(process: &str) -> bool {
+pub(super) fn is_running(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
@@ -56,7 +56,7 @@ fn workers_have_ended_when_zk_reports_the_loss() {
         let arguments = format!("/a --grace 200ms -- sh {}", write_job_script(name, start));
         assert_lock_loss_ends_worker(&zk, zk.start(&format!("lock {arguments}")));
         assert_lock_loss_ends_worker(&zk, zk.start(&format!("elect {arguments}")));
-        if !skip::without_program("script") {
+        if !without_terminal() {
             println!("{name} on a terminal");
             assert_lock_loss_ends_worker(&zk, start_on_terminal(&zk, &format!("lock {arguments}")));
         }
@@ -170,7 +170,7 @@ fn workers_have_ended_after_a_second_signal() {
 // and may read from the terminal.
 #[test]
 fn at_a_terminal_a_command_with_redirected_stdin_stays_in_the_foreground() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
@@ -196,12 +196,7 @@ enum Ps {
 /// system does not allow that.
 fn without_procfs(zk: &Zk, name: &str, ps: Ps, line: &str) -> Option<String> {
     let hide = "mount -t tmpfs none /proc";
-    if !Command::new("unshare").args(["-rm", "sh", "-c", hide]).output().is_ok_and(|output| output.status.success()) {
-        // Not `skip::without`, which fails in CI: no package can grant this permission.
-        _ = writeln!(std::io::stderr(), "skipped {name}: it needs user namespaces");
-        return None;
-    }
-    if skip::without_program("script") || skip::without_program("ps") {
+    if without_namespaces(&["-rm", "sh", "-c", hide]) || without_terminal() || skip::without_program("ps") {
         return None;
     }
     let ps = match ps {
@@ -240,6 +235,67 @@ fn without_procfs_an_orphan_in_the_commands_own_group_is_ended() {
     assert_lock_loss_ends_worker(&zk, Running::of(without_terminal));
 }
 
+/// Types Ctrl-C once the worker runs, and waits for the exit. Returns the worker's process id, and
+/// the text that the terminal has shown.
+fn press_ctrl_c(line: &str) -> (String, String) {
+    let mut running = Running::of(terminal_command(line));
+    let (worker, _) = read_worker_pid_and_lock_node(&mut running);
+    running.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
+    running.child.wait().unwrap();
+    (worker, std::io::read_to_string(running.stdout.take().unwrap()).unwrap())
+}
+
+#[test]
+fn without_procfs_ctrl_c_ends_an_orphan_before_the_release() {
+    let (_server, zk) = in_memory();
+    let line = format!("lock /a --grace 200ms -- sh {}", write_job_script("job-ctrl-c", "trap '' HUP; (WORKER &)"));
+    let Some(line) = without_procfs(&zk, "ctrl-c", Ps::Works, &line) else { return };
+
+    let (worker, shown) = press_ctrl_c(&line);
+
+    assert!(!is_running(&worker), "{shown}");
+}
+
+#[test]
+fn without_procfs_an_orphan_in_a_shared_group_only_causes_a_warning() {
+    let (_server, zk) = in_memory();
+    let line = format!("lock /a --grace 200ms -- sh {}", write_job_script("job-shared", "trap '' HUP; (WORKER &)"));
+    let Some(line) = without_procfs(&zk, "shared", Ps::Works, &line) else { return };
+    // This script shares the group of `zk`, so the orphan could be its own.
+    let script = temp_file("shares-group", format!("trap : INT; {line}; true").as_bytes());
+
+    let (worker, shown) = press_ctrl_c(&format!("sh {script}"));
+
+    assert!(is_running(&worker), "{shown}");
+    send_signal(worker, "KILL");
+    assert!(shown.contains("processes that the command may have started run on"), "{shown}");
+}
+
+#[test]
+fn a_command_that_the_terminal_stops_in_its_own_group_causes_a_note() {
+    let (server, zk) = in_memory();
+    // On Linux, a command has its own group only without a terminal. So it sends itself the signals
+    // with which a terminal stops a background group. SIGSTOP must cause no note.
+    let script = "echo $$; read line; kill -STOP $$; kill -TTIN 0; kill -TTOU 0; echo continued";
+    let mut command = zk.external_command("setsid");
+    command.args(["-w", "zk", "--json", "lock", "/a", "--", "sh", "-c", script]);
+    let mut running = Running::of(command);
+    let script = running.stdout_line();
+    running.close_stdin();
+    wait_until(|| fs::read_to_string(format!("/proc/{script}/stat")).unwrap().contains(") T "));
+
+    for _ in ["TTIN", "TTOU"] {
+        send_signal(&script, "CONT");
+        running.wait_for_stderr("the command is stopped, because it cannot use the terminal");
+    }
+    send_signal(&script, "CONT");
+
+    assert_eq!(running.stdout_line(), "continued");
+    let Exited { status, stderr } = running.wait_for_exit();
+    assert_eq!((status.code(), &*stderr), (Some(0), ""));
+    assert!(server.sessions().is_empty());
+}
+
 #[test]
 fn zk_fails_if_it_cannot_list_the_workers() {
     let (_server, zk) = in_memory();
@@ -254,48 +310,4 @@ fn zk_fails_if_it_cannot_list_the_workers() {
     send_signal(worker, "KILL");
     let shown = std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
     assert!(shown.contains("cannot be listed, and may run on"), "{shown}");
-}
-
-#[test]
-fn zk_fails_if_it_may_not_signal_the_command() {
-    if skip::without_program("strace") {
-        return;
-    }
-    let (_server, zk) = in_memory();
-    let mut running = start_without_permission_to_signal(&zk, "job-forbidden", "lock");
-    let (worker, node) = read_worker_pid_and_lock_node(&mut running);
-
-    zk.ok(&format!("rm {node}"));
-
-    assert_eq!(running.child.wait().unwrap().code(), Some(exit::ZK_FAILED));
-    send_signal(worker, "KILL");
-    running.wait_for_stderr("cannot be killed, and run on");
-}
-
-#[test]
-fn a_surviving_node_stays_until_a_command_that_cannot_be_killed_has_ended() {
-    if skip::without_program("strace") {
-        return;
-    }
-    let (server, zk) = in_memory();
-    let mut running = start_without_permission_to_signal(&zk, "job-kept", "elect --on-suspend now");
-    let (worker, node) = read_worker_pid_and_lock_node(&mut running);
-
-    server.restart();
-    running.wait_for_stderr("keeping its node until it ends");
-
-    zk.run("elect /a --wait 2s -- echo second").fails(exit::TIMED_OUT, &["not elected in time"]);
-    send_signal(worker, "KILL");
-    assert_eq!(running.child.wait().unwrap().code(), Some(exit::ZK_FAILED));
-    assert!(server.get(&node).is_none());
-}
-
-/// Makes each `kill` of `zk` fail, as for a command of another user.
-fn start_without_permission_to_signal(zk: &Zk, name: &str, subcommand: &str) -> Running {
-    let mut command = zk.external_command("strace");
-    // `-b execve` keeps strace from waiting for the command.
-    command.args("-f -b execve -o /dev/null -e trace=kill -e inject=kill:error=EPERM".split(' '));
-    command.arg(crate::zk_binary()).args(["-s", zk.servers()]).args(subcommand.split(' '));
-    command.args(["/a", "--grace", "200ms", "--", "sh"]).arg(write_job_script(name, "exec WORKER"));
-    Running::of(command)
 }

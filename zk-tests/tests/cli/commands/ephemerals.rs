@@ -3,6 +3,12 @@
 //!
 //! A bare `stderr_line()` skips its note "zk: /a is there until …".
 
+use std::{
+    io::{BufRead, BufReader},
+    net::Shutdown,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+};
+
 use crate::prelude::*;
 
 #[test]
@@ -81,6 +87,28 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
 
         assert_eq!(holder.wait_for_exit().status.signal(), Some(SIGTERM), "{input}");
         assert!(server.get("/a").is_none(), "{input}");
+    }
+}
+
+/// Linux polls a closed socket as macOS polls a closed pipe: as readable, even without data.
+#[test]
+fn a_closed_input_counts_as_open_only_while_it_has_unread_data() {
+    let (_server, zk) = in_memory();
+    for (path, unread, until) in [("/a", "", "Ctrl-C"), ("/b", "line\n", "standard input ends, or Ctrl-C")] {
+        let (input, mut writer) = UnixStream::pair().unwrap();
+        writer.write_all(unread.as_bytes()).unwrap();
+        // A child process that another test is just starting may still have a copy of `writer`.
+        writer.shutdown(Shutdown::Both).unwrap();
+        drop(writer);
+        let mut command = zk.command(&["--json", "create", "-e", path]);
+        let mut holder =
+            command.stdin(OwnedFd::from(input)).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+
+        let note = BufReader::new(holder.stderr.take().unwrap()).lines().next();
+        holder.kill().unwrap();
+        holder.wait().unwrap();
+
+        assert_eq!(note.unwrap().unwrap(), format!("zk: {path} is there until {until}"));
     }
 }
 
