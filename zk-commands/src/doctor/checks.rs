@@ -7,6 +7,7 @@ use std::time::Duration;
 use zk_proto::{Server, admin::Mode};
 
 use super::{
+    divergence::Divergence,
     membership::{Members, Split},
     probe::{ClockOffset, ServerReport},
     server_checks,
@@ -21,6 +22,8 @@ pub(crate) struct ClientFacts {
     /// The client setting `late_write_wait`: how long after a disconnect a stalled server is
     /// assumed to be able to forward an unanswered write to the leader.
     pub(crate) late_write_wait: Duration,
+    /// How many servers are behind the address, if it is a load balancer. Otherwise 1.
+    pub(crate) balanced_servers: usize,
     /// When this client's certificate expires, as Unix time.
     pub(crate) own_certificate_expiry: Option<Duration>,
     /// The present time, as Unix time.
@@ -58,9 +61,15 @@ const CERTIFICATE_URGENT: Duration = DAY.saturating_mul(7);
 const CERTIFICATE_SOON: Duration = DAY.saturating_mul(30);
 
 /// Returns all findings, the most severe first. `split` is set if the servers of the connect string
-/// have turned out to belong to separate ensembles.
-pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, client: &ClientFacts) -> Vec<Finding> {
+/// have turned out to belong to separate ensembles, and `divergence` if their trees differ.
+pub(crate) fn find_problems(
+    reports: &[ServerReport],
+    split: Option<&Split>,
+    divergence: Option<&Divergence>,
+    client: &ClientFacts,
+) -> Vec<Finding> {
     let mut findings = Vec::from_iter(split.map(split_finding));
+    findings.extend(divergence.map(divergence_finding));
     check_servers_down(reports, &mut findings);
     check_read_only(reports, &mut findings);
     check_sync_limit(reports, client, &mut findings);
@@ -70,7 +79,7 @@ pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, cli
     findings.extend(client.own_certificate_expiry.and_then(|expiry| expiry_finding(None, expiry, client.now)));
     check_clocks(reports, &mut findings);
     check_differences(reports, &mut findings);
-    check_connect_string(reports, &mut findings);
+    check_connect_string(reports, client, &mut findings);
     // The sort is stable, so findings of the same severity keep the order above.
     findings.sort_by_key(|finding| finding.severity);
     findings
@@ -145,6 +154,13 @@ fn split_finding(Split { first, others }: &Split) -> Finding {
     let advice =
         "list the servers of one ensemble only; if these should be one, each needs all `server.N` lines in zoo.cfg";
     finding(Severity::Problem, "separate-ensembles", None, text, advice)
+}
+
+fn divergence_finding(Divergence { zxid, node_counts }: &Divergence) -> Finding {
+    let counts: Vec<_> = node_counts.iter().map(|(server, count)| format!("{server} has {count}")).collect();
+    let text = format!("after the same transaction, {zxid}, the servers differ in their nodes: {}", counts.join(", "));
+    let advice = "find out which server is wrong, stop it, move its snapshots and logs away, and start it again";
+    finding(Severity::Problem, "trees-differ", None, text, advice)
 }
 
 /// Reports a certificate that expires soon: that of `server`, or this client's if it is `None`.
@@ -243,7 +259,7 @@ fn difference(reports: &[ServerReport], what: &str, value: &dyn Fn(&ServerReport
 }
 
 /// Compares the connect string with the ensemble's configuration.
-fn check_connect_string(reports: &[ServerReport], findings: &mut Vec<Finding>) {
+fn check_connect_string(reports: &[ServerReport], client: &ClientFacts, findings: &mut Vec<Finding>) {
     let is_single =
         |report: &ServerReport| report.status.as_ref().is_some_and(|status| status.mode == Some(Mode::Standalone));
     if reports.len() == 1 && is_single(&reports[0]) {
@@ -256,6 +272,7 @@ fn check_connect_string(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     // name whose addresses are unknown counts as one.
     let addresses: usize =
         reports.iter().map(|report| report.timings.as_ref().map_or(1, |timings| timings.addresses)).sum();
+    let addresses = addresses.max(client.balanced_servers);
     if addresses < voters {
         // With a single address, clients have no other server to fail over to.
         let severity = if addresses == 1 { Severity::Risk } else { Severity::Note };

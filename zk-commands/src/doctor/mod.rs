@@ -1,8 +1,9 @@
 //! The parts of `zk doctor`: [`probe`](mod@probe) queries and measures each server, [`checks`]
 //! finds problems, and [`report`] prints both. [`membership`] finds out which servers vote, and
-//! which belong together.
+//! which belong together. [`divergence`] compares their trees.
 
 pub(crate) mod checks;
+pub(crate) mod divergence;
 pub(crate) mod membership;
 pub(crate) mod probe;
 pub(crate) mod report;

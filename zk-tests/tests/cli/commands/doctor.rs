@@ -4,6 +4,8 @@
 //! severity: `note`, `risk` or `problem`.
 
 use std::{
+    io,
+    net::{Shutdown, TcpStream},
     sync::atomic::{AtomicBool, Ordering},
     time::Instant,
 };
@@ -170,8 +172,87 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
 }
 
 #[test]
+fn a_balancer_counts_as_the_servers_behind_it() {
+    let server = TestServer::builder().super_digest(&zk_blocking::acl::digest_id("super", "pw")).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let config: Vec<_> = (1..=3).map(|id| format!("server.{id}=zk{id}:1:2:participant;2181")).collect();
+    zk.run_with_stdin("--auth digest:super:pw set /zookeeper/config -", config.join("\n")).ok();
+
+    for (options, severity) in
+        [("", Some("risk")), ("--balanced-servers 2", Some("note")), ("--balanced-servers 3", None)]
+    {
+        let report = Report::run(&zk, options);
+
+        let finding = report.findings().find(|finding| finding["name"] == "short-list");
+        assert_eq!(finding.map(|finding| finding["severity"].as_str().unwrap()), severity, "{options}");
+    }
+}
+
+/// Starts another member of `server`'s ensemble, and returns its address. It relays every
+/// connection to `server`, but passes each answer to `srvr` through `edit`.
+fn member_with_status(server: &TestServer, mut edit: impl FnMut(String) -> String + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let target = server.address();
+    let relay = |from: &TcpStream, to: &TcpStream| {
+        let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().unwrap());
+        to.set_nodelay(true).unwrap();
+        thread::spawn(move || {
+            _ = io::copy(&mut from, &mut to);
+            _ = to.shutdown(Shutdown::Write);
+        });
+    };
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut word = [0; 4];
+            if client.read_exact(&mut word).is_err() {
+                continue;
+            }
+            let mut upstream = TcpStream::connect(target).unwrap();
+            upstream.write_all(&word).unwrap();
+            if word == *b"srvr" {
+                _ = client.write_all(edit(io::read_to_string(upstream).unwrap()).as_bytes());
+            } else {
+                relay(&client, &upstream);
+                relay(&upstream, &client);
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn servers_at_rest_with_different_node_counts_are_a_problem() {
+    let (server, zk) = in_memory();
+    let finding = |member: String| {
+        let report = Report::run(&Zk::on(format!("{},{member}", zk.servers())), "--no-write");
+        report.findings().find(|finding| finding["name"] == "trees-differ").cloned()
+    };
+    // Puts digits before the number.
+    let prefix = |status: String, field: &str, digits: u32| status.replace(field, &format!("{field}{digits}"));
+    let more_nodes = move |status| prefix(status, "Node count: ", 10);
+
+    let larger = member_with_status(&server, more_nodes);
+    let problem = finding(larger.clone()).unwrap();
+    assert_eq!(problem["severity"], "problem");
+    assert!(problem["text"].as_str().unwrap().contains(&format!("{larger} has 10")), "{problem}");
+
+    let equal = member_with_status(&server, |status| status);
+    let further_ahead = member_with_status(&server, move |status| prefix(more_nodes(status), "Zxid: 0x", 1));
+    let mut answers = 0;
+    let busy = member_with_status(&server, move |status| {
+        answers += 1;
+        prefix(status, "Node count: ", answers)
+    });
+    let keeper = member_with_status(&server, move |status| more_nodes(status).replace("version: ", "version: v"));
+    for member in [equal, further_ahead, busy, keeper] {
+        assert_eq!(finding(member), None);
+    }
+}
+
+#[test]
 fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
-    if skip::without_program("script") {
+    if without_terminal() {
         return;
     }
     // Allowing only `srvr` adds the part "Not available" after the numbered findings.
@@ -410,5 +491,5 @@ fn without_tls_a_server_that_requires_it_is_not_contacted() {
 
     assert_eq!(report.json["servers"][0]["noSession"], Value::Null);
     assert_eq!(report.json["servers"][1]["noSession"], "it requires TLS: add --tls or --tls-ca FILE");
-    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
