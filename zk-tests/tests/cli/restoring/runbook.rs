@@ -17,22 +17,27 @@ pub(super) enum RunbookStep {
     ReplaceData,
     PrintEpochs,
     WriteEpochs,
+    EmptyServer,
 }
 
 impl RunbookStep {
-    /// Runs the commands for a server. `variables` may override its `LOG_DIR`.
+    /// Runs the commands for a server. `variables` may override its `SERVER` and `LOG_DIR`.
     pub(super) fn run(self, server: &Server, variables: &[(&str, &str)]) -> String {
+        let outcome = self.try_run(server, variables);
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        outcome.stdout_text().to_string()
+    }
+
+    fn try_run(self, server: &Server, variables: &[(&str, &str)]) -> Outcome {
         let blocks: Vec<_> = RUNBOOK.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
-        assert_eq!(blocks.len(), Self::WriteEpochs as usize + 1, "each block needs a step");
+        assert_eq!(blocks.len(), Self::EmptyServer as usize + 1, "each block needs a step");
         let mut shell = Zk::on(server.connect_string()).external_command("sh");
         shell.args(["-euc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
-        // `ReplaceData` moves the old files to this folder. The space tests the page's quoting.
+        // Some steps move the old files to this folder. The space tests the page's quoting.
         shell.env("OLD", empty_folder(&format!("old-{}", server.port())).join("old files"));
-        let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
-        assert_eq!(outcome.code, Some(0), "{outcome}");
-        outcome.stdout_text().to_string()
+        Outcome::of(shell.envs(variables.iter().copied()).output().unwrap())
     }
 }
 
@@ -60,17 +65,25 @@ fn replace_disk(ensemble: &Ensemble, member: usize) {
 /// 2 to 5 of the runbook. `zxid` is the last transaction of the backup.
 fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost_disks: usize) {
     (0..lost_disks).for_each(|member| replace_disk(ensemble, member));
-    for server in ensemble.servers() {
-        RunbookStep::ReplaceData.run(server, &[("BACKUP", backup)]);
-    }
-    // The restored ensemble must start with a higher epoch than any that it has used. Otherwise it
-    // would reuse zxids, and with them fencing tokens.
     let survivors = &ensemble.servers()[lost_disks..];
-    let printed: String = survivors.iter().map(|server| RunbookStep::PrintEpochs.run(server, &[])).collect();
-    let highest = printed.lines().map(|line| line.parse::<u64>().unwrap()).max().unwrap_or(0);
-    for server in ensemble.servers() {
-        RunbookStep::WriteEpochs.run(server, &[("HIGHEST", &highest.to_string()), ("ZXID", zxid)]);
+    restore_servers(ensemble.servers(), backup, zxid, highest_epoch(survivors));
+}
+
+fn highest_epoch(servers: &[Server]) -> u64 {
+    let printed: String = servers.iter().map(|server| RunbookStep::PrintEpochs.run(server, &[])).collect();
+    printed.lines().map(|line| line.parse().unwrap()).max().unwrap_or(0)
+}
+
+/// Runs steps 3 and 5, and returns the epoch that the operator has to record.
+fn restore_servers(servers: &[Server], backup: &str, zxid: &str, highest_epoch: u64) -> u64 {
+    let mut printed = String::new();
+    for server in servers {
+        RunbookStep::ReplaceData.run(server, &[("BACKUP", backup)]);
+        // The restored ensemble must start with a higher epoch than any that it has used. Otherwise
+        // it would reuse zxids, and with them fencing tokens.
+        printed = RunbookStep::WriteEpochs.run(server, &[("HIGHEST", &highest_epoch.to_string()), ("ZXID", zxid)]);
     }
+    printed.lines().find_map(|line| line.strip_prefix("epoch ")).unwrap().parse().unwrap()
 }
 
 /// Returns the folder of a new backup, and its last transaction.
@@ -122,11 +135,91 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
         assert_restored();
     }
 
-    // A single server that loses its disk needs no backup: it gets the data from the leader.
-    ensemble.server(0).kill().unwrap();
-    replace_disk(&ensemble, 0);
-    start(&ensemble, &[0]);
-    assert_restored();
+    // A single server that loses disks needs no backup: it gets the data from the leader. After
+    // each restart, this write leaves a transaction in its log.
+    let server = ensemble.server(0);
+    for lost in [vec![server.data_directory()], vec![log_dir(server)], vec![server.data_directory(), log_dir(server)]] {
+        Zk::on(server.connect_string()).ok("--timeout 60s create -s /write-");
+        server.kill().unwrap();
+        for folder in lost {
+            fs::remove_dir_all(folder).unwrap();
+        }
+        RunbookStep::CreateFolders.run(server, &[("ID", "1")]);
+        RunbookStep::EmptyServer.run(server, &[]);
+        start(&ensemble, &[0]);
+        assert_restored();
+    }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_server_that_missed_a_restore_is_reported_and_recovers_when_emptied() {
+    let ensemble = builder().property("snapCount", "10").start_ensemble(3).unwrap();
+    let zk = Zk::on(ensemble.connect_string());
+    let (restored, missed) = (&ensemble.servers()[..2], ensemble.server(2));
+    let on_missed = Zk::on(missed.connect_string());
+    let trees_differ = || zk.run("--timeout 60s --json doctor").stdout_text().contains("trees-differ");
+    zk.ok("create /config good");
+    let (backup, zxid) = back_up(ensemble.server(0), "missed");
+    // Enough writes for a snapshot, which the server cannot truncate as it does a log.
+    on_missed.ok("set /config bad");
+    on_missed.run_with_stdin("shell", "create -s /junk-\n".repeat(50)).ok();
+    stop(&ensemble);
+    restore_servers(restored, &backup, &zxid, highest_epoch(restored));
+    ensemble.start_again(&[0, 1]).unwrap();
+    start(&ensemble, &[2]);
+    assert_eq!(on_missed.ok("get /config"), "bad");
+    assert!(trees_differ());
+
+    missed.stop().unwrap();
+    RunbookStep::EmptyServer.run(missed, &[]);
+    start(&ensemble, &[2]);
+
+    assert_eq!(on_missed.ok("get /config"), "good");
+    assert!(!trees_differ());
+}
+
+#[test]
+#[ignore = "nightly"]
+fn the_recorded_epoch_keeps_fencing_tokens_growing_if_all_disks_are_lost_again() {
+    let ensemble = builder().start_ensemble(1).unwrap();
+    let zk = Zk::on(ensemble.connect_string());
+    let (backup, zxid) = back_up(ensemble.server(0), "recorded");
+    let mut recorded_epoch = 0;
+    let mut previous = fencing_token(&zk);
+    for _ in 0..2 {
+        stop(&ensemble);
+        replace_disk(&ensemble, 0);
+        recorded_epoch = restore_servers(ensemble.servers(), &backup, &zxid, recorded_epoch);
+        start(&ensemble, &[0]);
+
+        let token = fencing_token(&zk);
+        assert!(token >> 32 > previous >> 32, "{previous:#x}, then {token:#x}");
+        previous = token;
+    }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_backup_works_with_a_chroot_and_after_a_failed_try_and_leaves_no_marker() {
+    let ensemble = builder().start_ensemble(1).unwrap();
+    let server = ensemble.server(0);
+    let zk = Zk::on(server.connect_string());
+    zk.ok("create -p /app/a");
+    let nodes = zk.ok("ls -R /");
+    for address in ["ADDRESS", "ADDRESS/", "ADDRESS/app", "tcp://ADDRESS", "tcp://ADDRESS/app/a"] {
+        let address = address.replace("ADDRESS", zk.servers());
+        let backup = format!("{}/the backup", empty_folder("tries").display());
+        let variables = [("SERVER", &*address), ("BACKUP", &*backup)];
+
+        let failed = RunbookStep::BackUp.try_run(server, &[variables[0], variables[1], ("LOG_DIR", "missing")]);
+        assert!(failed.code != Some(0) && !Path::new(&backup).exists(), "{failed}");
+        RunbookStep::BackUp.run(server, &variables);
+        // A finished backup is never overwritten.
+        RunbookStep::BackUp.try_run(server, &variables).fails(1, &["exists"]);
+
+        assert_eq!(zk.ok("ls -R /"), nodes, "{address}");
+    }
 }
 
 #[test]
