@@ -26,9 +26,10 @@ impl Create2InMulti {
     pub(super) fn warn(self, snapshot: Zxid) {
         let TxnHeader { zxid, client_id, time, .. } = self.0;
         let consequence = if zxid <= snapshot {
-            "the snapshot contains it, so only a server that uses an older snapshot or gets these logs is affected"
+            // The files do not show which release has written the snapshot.
+            "the snapshot is newer. If one of those servers wrote it, it already lacks data, so keep these logs"
         } else {
-            "restart the newer server once, so that it writes a snapshot, and copy again"
+            "the snapshot is older, so do not start one of those servers from this copy"
         };
         note(format_args!(
             "zk: warning: servers before 3.7.2, and 3.8.0 and 3.8.1, lose data if they apply these logs, which have \

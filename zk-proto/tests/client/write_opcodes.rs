@@ -133,3 +133,21 @@ fn a_client_that_is_compatible_with_3_4_still_uses_newer_reads_and_watches() {
         assert_eq!(env.client.get_ephemerals("/").await.unwrap().len(), 1);
     });
 }
+
+#[test]
+fn a_server_that_has_refused_a_container_gets_none_in_a_multi() {
+    run_unconnected(
+        Version::V3_4,
+        |builder| builder,
+        async |env| {
+            env.connect().await;
+            let container = || Create2::new("/a", b"").mode(CreateMode::Container);
+            let unimplemented = Some(Error::Server(ErrorCode::Unimplemented));
+            assert_eq!(env.client.request(container()).await.err(), unimplemented);
+
+            assert_eq!(env.client.multi().create_with(container()).await.err(), unimplemented);
+
+            assert_eq!(env.sent_count(OpCode::Multi), 0);
+        },
+    );
+}

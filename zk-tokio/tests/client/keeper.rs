@@ -53,6 +53,7 @@ async fn every_guard_is_lost_as_soon_as_keeper_stops() {
     let losses = [lock.lost().await, writer.lost().await, lease.lost().await, delivery.lost().await];
     candidate.lost(&term).await;
     assert_eq!(losses, [Loss::Presumed; 4]);
+    assert_eq!(client.last_lapse(), Some(zk_proto::session::Lapse::KeeperDisconnected));
     assert!(stopped_at.elapsed() < SECOND / 100, "{:?}", stopped_at.elapsed());
 }
 
