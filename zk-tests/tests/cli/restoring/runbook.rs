@@ -2,7 +2,10 @@
 
 use zk_testing::ensemble::{Builder, Ensemble, Server};
 
-use crate::{prelude::*, server_files::empty_folder};
+use crate::{
+    prelude::*,
+    server_files::{empty_folder, run_offline},
+};
 
 const RUNBOOK: &str = include_str!("../../../../docs/backups.md");
 const TIME_LIMIT: Duration = Duration::from_secs(120);
@@ -32,7 +35,8 @@ impl RunbookStep {
         let blocks: Vec<_> = RUNBOOK.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
         assert_eq!(blocks.len(), Self::EmptyServer as usize + 1, "each block needs a step");
         let mut shell = Zk::on(server.connect_string()).external_command("sh");
-        shell.args(["-euc", blocks[self as usize]]);
+        // Without `-e`, as when an operator pastes the block into a shell.
+        shell.args(["-uc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
         // Some steps move the old files to this folder. The space tests the page's quoting.
@@ -220,6 +224,24 @@ fn a_backup_works_with_a_chroot_and_after_a_failed_try_and_leaves_no_marker() {
 
         assert_eq!(zk.ok("ls -R /"), nodes, "{address}");
     }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_second_try_of_a_restore_does_not_overwrite_the_saved_files() {
+    let ensemble = builder().start_ensemble(1).unwrap();
+    let server = ensemble.server(0);
+    let (backup, _) = back_up(server, "second-try");
+    Zk::on(server.connect_string()).ok("create /later");
+    stop(&ensemble);
+    let old = format!("{}/old", empty_folder("second-try-old").display());
+    let variables = [("BACKUP", &*backup), ("OLD", &*old)];
+    RunbookStep::ReplaceData.run(server, &variables);
+
+    let second = RunbookStep::ReplaceData.try_run(server, &variables);
+
+    assert_ne!(second.code, Some(0), "{second}");
+    assert!(run_offline(&["log", &old]).stdout_text().contains("/later"));
 }
 
 #[test]
