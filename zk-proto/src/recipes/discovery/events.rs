@@ -43,6 +43,9 @@ impl ServiceDirectory {
     ///
     /// Like a view, the events include disabled instances. Spring Cloud disables an instance by the
     /// `instance_status` in its payload, not by `enabled`.
+    ///
+    /// The events report no errors. Await [`synced`](Self::synced) first, which fails if the client
+    /// may not read the service.
     pub fn events(&self) -> ServiceEvents {
         ServiceEvents { directory: self.clone(), previous: None, is_synced: false, pending: VecDeque::new() }
     }
@@ -76,8 +79,9 @@ pub enum ServiceEvent {
 /// changes.
 ///
 /// A slow consumer gets only the latest state of each instance, not every change. Among changes
-/// that are reported together, removals come last, so that a balancer has the new instances before
-/// it loses the old ones. After a reconnect or an expiry, only real changes are reported.
+/// that are reported together, [`Removed`](ServiceEvent::Removed) comes last, so that a balancer has
+/// the new instances before it loses those that have unregistered. After a reconnect or an expiry,
+/// only real changes are reported.
 #[derive(Debug)]
 pub struct ServiceEvents {
     directory: ServiceDirectory,

@@ -96,8 +96,8 @@ async fn round_robin_starts_at_a_random_instance_and_then_follows_the_names() {
 #[tokio::test(start_paused = true)]
 async fn errors_hide_at_most_the_limit_and_the_oldest_errors_are_forgotten() {
     let service = Service::start(10).await;
-    // Instances 8 to 0 fail, in this order. The share is rounded up.
-    for (percent, first_visible) in [(0, 0), (1, 1), (25, 3), (50, 5), (99, 9), (100, 9), (255, 9)] {
+    // Instances 8 to 0 fail, in this order. The share is rounded down.
+    for (percent, first_visible) in [(0, 0), (9, 0), (25, 2), (50, 5), (99, 9), (100, 9), (255, 9)] {
         let provider = service.provider().max_hidden_percent(percent);
 
         service.fail(&provider, (0..9).rev());
@@ -126,30 +126,32 @@ async fn the_limit_counts_only_instances_that_are_registered_and_pass_the_filter
 #[tokio::test(start_paused = true)]
 async fn the_limit_holds_when_all_instances_are_down() {
     let service = Service::start(2).await;
-    for (hides_last, expected) in [(false, &[0, 1][..]), (true, &[0])] {
+    for hides_last in [false, true] {
         let policy = DownPolicy { hides_last, ..DownPolicy::default() };
         let provider = service.provider().down_policy(policy).max_hidden_percent(50);
 
         service.fail(&provider, [0, 1]);
 
-        assert_eq!(picked(&provider), expected, "hides_last: {hides_last}");
+        assert_eq!(picked(&provider), [0], "hides_last: {hides_last}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_a_limit_an_instance_that_restarts_after_a_common_failure_does_not_get_all_calls() {
-    let mut service = Service::start(20).await;
-    let unlimited = service.provider();
-    let limited = service.provider().max_hidden_percent(50);
-    service.fail(&unlimited, 0..20);
-    service.fail(&limited, 0..20);
+    for (instances, expected) in [(2, 2), (3, 3), (5, 4), (20, 11)] {
+        let mut service = Service::start(instances).await;
+        let unlimited = service.provider();
+        let limited = service.provider().max_hidden_percent(50);
+        service.fail(&unlimited, 0..instances);
+        service.fail(&limited, 0..instances);
 
-    service.registrations.pop().unwrap().unregister().await.unwrap();
-    let _restarted = register(&service.host, 19).await;
-    sleep(SECOND).await;
+        service.registrations.pop().unwrap().unregister().await.unwrap();
+        let _restarted = register(&service.host, instances - 1).await;
+        sleep(SECOND).await;
 
-    assert_eq!(picked(&unlimited), [19]);
-    assert_eq!(picked(&limited).len(), 11);
+        assert_eq!(picked(&unlimited), [instances - 1]);
+        assert_eq!(picked(&limited).len(), expected, "of {instances}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

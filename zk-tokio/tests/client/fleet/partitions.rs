@@ -144,8 +144,13 @@ async fn a_refused_join_is_shown_until_the_member_has_joined() {
             assert_eq!(share.state().refusal, Some(Error::Server(ErrorCode::NoAuth)), "is_settled: {is_settled}");
         }
         client.add_auth(credentials()).await.unwrap();
+        if is_settled {
+            sleep(MINUTE).await;
+        } else {
+            unsettle(&owner, 60).await;
+        }
+        assert_eq!(share.state().refusal, None, "is_settled: {is_settled}");
         sleep(MINUTE).await;
-        assert_eq!(share.state().refusal, None);
         assert_eq!(share.state().due.len(), 2);
     }
 }
