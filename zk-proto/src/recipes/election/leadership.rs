@@ -133,8 +133,8 @@ impl Term {
         self.session
     }
 
-    /// Returns an operation that makes a [multi](crate::client::Client::multi) fail if the term is
-    /// over.
+    /// Returns an operation that makes a [multi](crate::client::Client::multi) fail if the term's
+    /// node no longer exists.
     ///
     /// With a [`node_prefix`](super::LeaderLatch::node_prefix), a later leader's node can have the
     /// same name, and the check would pass. Use
