@@ -23,10 +23,10 @@ fn a_rejected_node_is_not_downloaded_at_first_after_a_change_or_after_an_expiry(
                 let cache = configure(builder).start();
                 cache.synced().await.unwrap();
 
-                env.other_client.set_data("/t/blob", &vec![2; BLOB_BYTES]).await.unwrap();
+                env.other_client.set_data("/t/blob", vec![2; BLOB_BYTES]).await.unwrap();
                 env.wait_for_retries().await;
                 env.expire(&env.client);
-                env.other_client.set_data("/t/blob", &vec![3; BLOB_BYTES]).await.unwrap();
+                env.other_client.set_data("/t/blob", vec![3; BLOB_BYTES]).await.unwrap();
                 env.wait_for_retries().await;
 
                 let view = cache.synced().await.unwrap();
