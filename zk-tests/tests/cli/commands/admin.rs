@@ -60,6 +60,8 @@ fn json_output_parses_answers_into_typed_fields() {
     });
 }
 
+// On Windows, `create -e` does not end with its input.
+#[cfg(unix)]
 #[test]
 fn connections_and_ephemeral_nodes_are_listed_by_session() {
     on_each_server_without_chroot(|zk| {
