@@ -2,6 +2,8 @@
 
 use crate::prelude::*;
 
+// On Windows, the words of a line must be text.
+#[cfg(unix)]
 #[test]
 fn all_operations_are_applied_in_one_transaction() {
     on_each_server("multi", |zk| {
