@@ -60,7 +60,8 @@ async fn count_events(
             client.pause(rng.millis(50, 200)).await;
             continue;
         };
-        let has_missed_events = before_read.has_gap || during_read.has_gap;
+        // A watch ends without a `Resync` if the client moves to a server that does not support it.
+        let has_missed_events = before_read.has_gap || during_read.has_gap || has_watch_ended;
         if has_missed_events {
             count = None;
         } else if let Some(count) = &mut count {
