@@ -23,8 +23,10 @@ pub(super) struct Configurable {
     pub(super) setters: &'static [&'static str],
     /// Creates the recipe's handle, calls the named setters in their order, and uses the handle, so
     /// that it creates all kinds of nodes that it has. The result keeps those nodes alive.
-    pub(super) run: fn(Client, Vec<&'static str>) -> LocalFuture<'static, Fallible<Box<dyn Any>>>,
+    pub(super) run: fn(Client, Vec<&'static str>) -> Running,
 }
+
+type Running = LocalFuture<'static, Fallible<Box<dyn Any>>>;
 
 /// Returns the ACL that each recipe gets through its `acl` setter. It gives the test clients all
 /// permissions.
