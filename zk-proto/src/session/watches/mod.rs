@@ -90,8 +90,8 @@ pub(super) struct Registry<W> {
     server_keeps_all_kinds: bool,
     /// Whether the server sends zxids in events: ZooKeeper since 3.9, but not ClickHouse Keeper.
     events_have_zxid: bool,
-    /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
-    /// since.
+    /// Whether the server of the current or last connection has refused persistent watches, as
+    /// those before 3.6 do.
     persistent_unsupported: bool,
     /// Set if the last connection broke before all watches were restored on it. They may have
     /// missed the events after this zxid.

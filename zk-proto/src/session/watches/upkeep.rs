@@ -19,7 +19,7 @@ use crate::{
         Session,
         error::Violation,
         event::{Event, WatchedEvent, WatchedEventKind},
-        link::phase::{Phase, Ready},
+        link::phase::{Phase, Ready, SendState},
         requests::entry::{Internal, Owner},
     },
     wire::Decoder,
@@ -134,9 +134,18 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Drops the persistent watches if this server cannot restore them, which takes `setWatches2`.
+    /// Otherwise forgets that an earlier server has refused them.
     pub(in crate::session) fn drop_unsupported_watches(&mut self) {
-        if matches!(&self.phase, Phase::Ready(ready) if ready.unsupported.contains(OpCode::SetWatches2)) {
-            self.drop_persistent_watches();
+        let Phase::Ready(ready) = &self.phase else { return };
+        if ready.unsupported.contains(OpCode::SetWatches2) {
+            return self.drop_persistent_watches();
+        }
+        // What ClickHouse Keeper supports is known only after its feature flags.
+        if ready.send_state == SendState::Running {
+            if let Some(registry) = self.watches.existing() {
+                // This server may accept a persistent watch, which a watch flag would replace.
+                registry.persistent_unsupported = false;
+            }
         }
     }
 

@@ -311,3 +311,31 @@ fn a_persistent_watch_queued_for_3_9_does_not_replace_a_recursive_one_after_a_re
     let [_, persistent] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!(persistent.record::<AddWatchRequest>().mode, AddWatchMode::PersistentRecursive);
 }
+
+/// Otherwise the read replaces the persistent watch on a server of 3.6 to 3.8, which then reports
+/// one event and no more.
+#[test]
+fn a_pending_persistent_watch_carries_a_read_also_after_a_server_before_3_6() {
+    let mut pair = Pair::after_handshake(config_with(|config| config.servers = servers("a,b")), &Handshake::default());
+    pair.take_events();
+    set_watch(&mut pair, &persistent("/old"), "old");
+    pair.reconnect();
+    pair.take_events();
+    assert_eq!(pair.take_ops(), [OpCode::SetWatches2]);
+    pair.deliver(&reply(SET_WATCHES_XID, -1, ErrorCode::Unimplemented, &[]));
+    pair.take_events();
+    pair.connect(&Handshake::default());
+    pair.take_events();
+    // The other server is newer.
+    pair.reconnect();
+    pair.take_events();
+
+    pair.watch(&persistent("/a"), 'p', "persistent");
+    pair.watch(&GetData::new("/a"), 'o', "once");
+
+    let mut sent = pair.take_requests();
+    pair.answer(&sent[0], ADD_WATCH_OK);
+    sent.extend(pair.take_requests());
+    assert_eq!(ops(&sent), [OpCode::AddWatch, OpCode::GetData]);
+    assert!(!sent[1].record::<GetDataRequest>().watch, "it would replace the persistent watch");
+}
