@@ -211,8 +211,6 @@ impl<W: Clone> Registry<W> {
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
         self.mark_on_server(path, requested_kind);
-        // An earlier server may have refused persistent watches, but this one supports them.
-        self.persistent_unsupported = false;
         // Before 3.9, the new watch has replaced the path's other watches on the server. So it must
         // carry them even if its own caller no longer wants it.
         let becomes_carrier = is_wanted || !self.server_keeps_all_kinds;

@@ -236,6 +236,14 @@ impl<W: Clone> Registry<W> {
             }
             cursor = next;
         }
+        // The replay may have asked for a persistent watch only to carry a queued read.
+        cursor = 0;
+        while let Some((id, next)) = self.slots.next(cursor, Watch::needs_carrier) {
+            if let Some(watch) = self.slots.get(id) {
+                self.paths.get_mut(watch.path).on_server.remove_all(PERSISTENT_LISTS);
+            }
+            cursor = next;
+        }
         dropped
     }
 

@@ -329,6 +329,7 @@ fn a_pending_persistent_watch_carries_a_read_also_after_a_server_before_3_6() {
     // The other server is newer.
     pair.reconnect();
     pair.take_events();
+    assert_eq!(pair.take_ops(), []);
 
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch(&GetData::new("/a"), 'o', "once");
@@ -338,4 +339,21 @@ fn a_pending_persistent_watch_carries_a_read_also_after_a_server_before_3_6() {
     sent.extend(pair.take_requests());
     assert_eq!(ops(&sent), [OpCode::AddWatch, OpCode::GetData]);
     assert!(!sent[1].record::<GetDataRequest>().watch, "it would replace the persistent watch");
+}
+
+/// A server with `WatchManagerOptimized` refuses persistent watches, and keeps the connection.
+#[test]
+fn a_watch_is_set_separately_when_the_replay_of_its_carrier_was_refused() {
+    let mut pair = Pair::connected();
+    pair.reconnect();
+    pair.watch(&persistent("/a"), 'p', "persistent");
+    pair.watch(&GetData::new("/a"), 'o', "once");
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::AddWatch, OpCode::GetData]);
+
+    pair.refuse(&sent[0], ErrorCode::MarshallingError);
+    pair.refuse(&sent[1], ErrorCode::MarshallingError);
+    pair.answer(&sent[2], &data_body(b""));
+
+    assert_eq!(pair.expect_request(OpCode::SetWatches).watch_paths().data, ["/a"]);
 }
