@@ -73,7 +73,7 @@ impl<W: Clone> Registry<W> {
         if !can_carry(kinds, kind) {
             return WireMode::AsRequested;
         }
-        if self.persistent_unsupported {
+        if self.server_refuses_persistent {
             // A server before 3.6 will refuse the carrier, so this watch cannot rely on it.
             return WireMode::AsRequested;
         }
@@ -211,6 +211,8 @@ impl<W: Clone> Registry<W> {
         last_zxid: Zxid,
     ) -> Option<MissingWatch> {
         self.mark_on_server(path, requested_kind);
+        // An earlier server may have refused persistent watches, but this one supports them.
+        self.persistent_unsupported = false;
         // Before 3.9, the new watch has replaced the path's other watches on the server. So it must
         // carry them even if its own caller no longer wants it.
         let becomes_carrier = is_wanted || !self.server_keeps_all_kinds;

@@ -90,9 +90,11 @@ pub(super) struct Registry<W> {
     server_keeps_all_kinds: bool,
     /// Whether the server sends zxids in events: ZooKeeper since 3.9, but not ClickHouse Keeper.
     events_have_zxid: bool,
-    /// Whether the server of the current or last connection has refused persistent watches, as
-    /// those before 3.6 do.
+    /// Whether a server has refused persistent watches (before 3.6), and none has accepted one
+    /// since.
     persistent_unsupported: bool,
+    /// Whether that refusal came from the server of the current or last connection.
+    server_refuses_persistent: bool,
     /// Set if the last connection broke before all watches were restored on it. They may have
     /// missed the events after this zxid.
     oldest_unrestored_zxid: Option<Zxid>,
@@ -124,6 +126,7 @@ impl<W> Registry<W> {
             server_keeps_all_kinds: false,
             events_have_zxid: false,
             persistent_unsupported: false,
+            server_refuses_persistent: false,
             oldest_unrestored_zxid: None,
             child_trackers: BTreeMap::new(),
             last_tracker_generation: 0,
@@ -224,6 +227,7 @@ impl<W: Clone> Registry<W> {
     /// Returns their handles and paths.
     pub(super) fn drop_persistent(&mut self) -> Vec<(W, Text)> {
         self.persistent_unsupported = true;
+        self.server_refuses_persistent = true;
         let mut dropped = Vec::new();
         let mut cursor = 0;
         while let Some((id, next)) = self.slots.next(cursor, Watch::is_confirmed_persistent) {

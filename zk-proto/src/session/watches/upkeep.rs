@@ -134,7 +134,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Drops the persistent watches if this server cannot restore them, which takes `setWatches2`.
-    /// Otherwise forgets that an earlier server has refused them.
+    /// Otherwise lets persistent watches carry reads, even if an earlier server has refused them.
     pub(in crate::session) fn drop_unsupported_watches(&mut self) {
         let Phase::Ready(ready) = &self.phase else { return };
         if ready.unsupported.contains(OpCode::SetWatches2) {
@@ -144,7 +144,7 @@ impl<T, W: Clone> Session<T, W> {
         if ready.send_state == SendState::Running {
             if let Some(registry) = self.watches.existing() {
                 // This server may accept a persistent watch, which a watch flag would replace.
-                registry.persistent_unsupported = false;
+                registry.server_refuses_persistent = false;
             }
         }
     }
