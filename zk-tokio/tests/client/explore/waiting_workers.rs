@@ -329,11 +329,7 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     // This worker stays busy with the first item, which leaves the second for `unpolled_take`.
     fleet.add_workers(1, Worker::ENDLESS_JOBS).await;
 
-    // The extra round trip is not spent waiting for `unpolled_take`. A session's first create tests
-    // whether the server supports that operation, and holds back further requests until its reply.
-    // Other tests' workers do this early, for the queue's parent nodes. Here those already exist,
-    // so the first create is the claim.
-    assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
+    assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));
     assert_eq!(timeout(SECOND, unpolled_take).await.unwrap().unwrap().item().data(), "last");
