@@ -362,9 +362,15 @@ mod tests {
             let io = AsyncStdIo::new();
             let mut timer = io.timer();
             let mut other = io.timer();
-            let first = io.now() + Duration::from_millis(10);
             let last = io.now() + Duration::from_secs(3600);
-            assert!(poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, first))).await.is_pending());
+            let first = loop {
+                let first = io.now() + Duration::from_millis(10);
+                if poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, first))).await.is_pending() {
+                    break first;
+                }
+                // On a busy machine, the deadline can pass before the poll.
+                assert!(io.now() >= first, "the timer has fired early");
+            };
 
             wait(&io, &mut other, first + Duration::from_millis(1)).await;
 
