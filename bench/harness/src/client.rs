@@ -50,19 +50,30 @@ pub trait Client: Clone + Send + Sync + 'static {
     }
 }
 
-/// Builds a tokio runtime: with two workers if `args.flavour` is `mt`, otherwise current-thread.
+/// Builds a tokio runtime: with two workers if `args.flavour` is `mt` or `main`, otherwise
+/// current-thread.
 pub fn tokio_runtime(args: &Args) -> tokio::runtime::Runtime {
     let mut builder = match args.flavour.as_str() {
-        "mt" => tokio::runtime::Builder::new_multi_thread(),
+        "mt" | "main" => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     builder.worker_threads(2).enable_all().build().expect("the runtime starts")
 }
 
-/// Runs the workload that the command line names, in a tokio task.
+/// Runs `workload` on the flavour's runtime, in a spawned task. The flavour `main` runs it as the
+/// body of `#[tokio::main]` does: on the main thread, while a worker drives the connection.
+pub fn block_on_tokio(args: &Args, workload: impl Future<Output = ()> + Send + 'static) {
+    let runtime = tokio_runtime(args);
+    if args.flavour == "main" {
+        return runtime.block_on(workload);
+    }
+    runtime.block_on(runtime.spawn(workload)).expect("the workload does not panic");
+}
+
+/// Runs the workload that the command line names, on tokio.
 pub fn run_on_tokio<C: Client>() {
     let args = Args::from_command_line();
-    tokio_runtime(&args).block_on(async { tokio::spawn(run::<C>(args)).await }).expect("the workload does not panic");
+    block_on_tokio(&args, run::<C>(args.clone()));
 }
 
 /// Runs a workload, and prints the results.

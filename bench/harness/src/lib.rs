@@ -20,7 +20,7 @@ use std::sync::{
 };
 
 pub use args::{Args, Workload};
-pub use client::{Client, pipeline, run, run_on_tokio, tokio_runtime};
+pub use client::{Client, block_on_tokio, pipeline, run, run_on_tokio, tokio_runtime};
 pub use measure::{
     Latencies, LatencySampler, Measurement, cpu_time, print_metric, raise_file_limit, resident_bytes, thread_count,
 };

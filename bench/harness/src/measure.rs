@@ -21,12 +21,13 @@ pub fn print_metric(name: &str, value: impl Display) {
 pub struct Measurement {
     cpu: Duration,
     began: Instant,
+    segments: u64,
 }
 
 impl Measurement {
     /// Starts a measurement.
     pub fn begin() -> Self {
-        Self { began: Instant::now(), cpu: cpu_time() }
+        Self { segments: sent_segments(), began: Instant::now(), cpu: cpu_time() }
     }
 
     /// Ends the measurement. Returns the processor time and the elapsed time.
@@ -35,8 +36,9 @@ impl Measurement {
     }
 
     /// Ends the measurement, and prints processor time and throughput. Workloads with large nodes
-    /// count megabytes, and all others count operations.
+    /// count megabytes. All others count operations, and also print the TCP segments.
     pub fn print(self, args: &Args) {
+        let segments_before = self.segments;
         let (cpu, wall) = self.end();
         if args.workload.is_large() {
             let megabytes = (args.operations * LARGE_BYTES) as f64 / 1e6;
@@ -46,6 +48,7 @@ impl Measurement {
             let operations = args.operations as f64;
             print_metric("cpu_us_per_op", cpu.as_secs_f64() * 1e6 / operations);
             print_metric("ops_per_s", operations / wall.as_secs_f64());
+            print_metric("segments_per_op", (sent_segments() - segments_before) as f64 / operations);
         }
     }
 
@@ -68,10 +71,13 @@ impl Measurement {
     /// Ends the measurement, and prints the cost of reading a tree. `count_nodes` returns how many
     /// nodes the client has, with their data. It runs afterwards, so its cost is not measured.
     pub fn print_tree(self, count_nodes: impl FnOnce() -> usize) {
+        let segments_before = self.segments;
         let (cpu, wall) = self.end();
+        let segments = sent_segments() - segments_before;
         let nodes = count_nodes();
         print_metric("cache_ms", wall.as_secs_f64() * 1e3);
         print_metric("cache_cpu_us_per_node", cpu.as_secs_f64() * 1e6 / nodes as f64);
+        print_metric("segments_per_node", segments as f64 / nodes as f64);
         print_metric("nodes", nodes);
     }
 }
@@ -146,6 +152,17 @@ impl LatencySampler {
 /// Returns the processor time of this process, with all its threads and its time in the kernel.
 pub fn cpu_time() -> Duration {
     ProcessTime::now().as_duration()
+}
+
+/// Returns how many TCP segments this machine has sent. On loopback, that includes the server's
+/// replies and the acknowledgements of both sides.
+fn sent_segments() -> u64 {
+    let counters = fs::read_to_string("/proc/net/snmp").expect("/proc is mounted");
+    // One line has the names of TCP's counters, and the next one has their values.
+    let mut lines = counters.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_whitespace);
+    let (names, values) = lines.next().zip(lines.next()).expect("the kernel counts TCP segments");
+    let sent = names.zip(values).find(|(name, _)| *name == "OutSegs");
+    sent.and_then(|(_, value)| value.parse().ok()).expect("the counters include OutSegs")
 }
 
 /// Returns the resident memory of this process.

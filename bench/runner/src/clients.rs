@@ -64,6 +64,8 @@ const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWr
 /// [`BASIC`], and the real-server workloads that a program can implement without recipes.
 const EXTENDED: &[Workload] =
     &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
+/// The workloads that also run with the caller on the main thread.
+const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks, Tree];
 const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
 const BASIC_WITHOUT_REWATCH: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle];
 const BASIC_AND_TREE: &[Workload] =
@@ -111,7 +113,8 @@ impl Candidate {
 }
 
 /// Returns all clients, in the order of the result tables. `ct` and `mt` stand for tokio's
-/// current-thread and multi-thread runtimes.
+/// current-thread and multi-thread runtimes. `main` is the multi-thread runtime with the caller on
+/// the main thread.
 fn candidates() -> Vec<Candidate> {
     let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, ALL);
     let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
@@ -123,6 +126,7 @@ fn candidates() -> Vec<Candidate> {
         Candidate::rust("zk-blocking", Speed::Fast, BASIC).single_threaded(),
         zk_tokio.variant("zk-tokio-ct", "ct").single_threaded(),
         zk_tokio.variant("zk-tokio-mt", "mt"),
+        zk_tokio.variant("zk-tokio-main", "main").only(FROM_MAIN),
         zk_tokio.variant("zk-tokio-small-nodes", "small-nodes").only(&[Tree]),
         zk_tokio.variant("zk-tokio-walk", "walk").only(&[Tree]),
         zk_tokio.variant("zk-tokio-wide-window", "wide-window").only(&[Burst]),
@@ -130,6 +134,7 @@ fn candidates() -> Vec<Candidate> {
         Candidate::rust("tokio-rustls", Speed::Fast, TLS).single_threaded(),
         zookeeper_client.variant("zookeeper-client-ct", "ct").single_threaded(),
         zookeeper_client.variant("zookeeper-client-mt", "mt"),
+        zookeeper_client.variant("zookeeper-client-main", "main").only(FROM_MAIN),
         tokio_zookeeper.variant("tokio-zookeeper-ct", "ct").single_threaded(),
         tokio_zookeeper.variant("tokio-zookeeper-mt", "mt"),
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),

@@ -54,6 +54,7 @@ const fn metric(key: &'static str, title: &'static str, decimals: usize) -> Metr
 
 const CPU: Metric = metric("cpu_us_per_op", "CPU µs/op", 3);
 const RATE: Metric = metric("ops_per_s", "ops/s", 0);
+const SEGMENTS: Metric = metric("segments_per_op", "TCP segments/op", 3);
 const P50: Metric = metric("p50_us", "p50 µs", 1);
 const P99: Metric = metric("p99_us", "p99 µs", 1);
 const CPU_PER_MB: Metric = metric("cpu_us_per_mb", "CPU µs/MB", 0);
@@ -73,7 +74,7 @@ const READS: Plan = Plan {
     slow_operations: 20_000,
     placement: Placement::SeparateCores,
     delay: None,
-    metrics: &[CPU, RATE],
+    metrics: &[CPU, RATE, SEGMENTS],
 };
 
 const LARGE_READS: Plan = Plan {
@@ -113,6 +114,7 @@ const TREE: Plan = Plan {
     metrics: &[
         metric("cache_ms", "ms until the cache is ready", 0),
         metric("cache_cpu_us_per_node", "CPU µs/node", 2),
+        metric("segments_per_node", "TCP segments/node", 3),
         metric("nodes", "nodes", 0),
     ],
     ..BUNDLES
@@ -140,7 +142,7 @@ pub(crate) const PLANS: &[Plan] = &[
         slow_operations: 20_480,
         placement: Placement::ClientOnAllCores,
         delay: None,
-        metrics: &[CPU, RATE, P50, P99],
+        metrics: &[CPU, RATE, P50, P99, SEGMENTS],
     },
     LARGE_READS,
     Plan {

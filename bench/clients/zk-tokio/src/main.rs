@@ -1,10 +1,10 @@
-//! Benchmarks this project's client on tokio's current-thread runtime (flavour `ct`) or with two
-//! workers (`mt`). Other flavours, such as `wide-window`, select a variant of a workload, and use
-//! the current-thread runtime.
+//! Benchmarks this project's client on tokio's current-thread runtime (flavour `ct`), or with two
+//! workers and the caller in a task (`mt`) or on the main thread (`main`). Other flavours, such as
+//! `wide-window`, select a variant of a workload, and use the current-thread runtime.
 
 use std::{env, future::Future, time::Duration};
 
-use bench_harness::{Args, Workload, burst};
+use bench_harness::{Args, Workload, block_on_tokio, burst, tokio_runtime};
 use zk_client::Runtime;
 use zk_tokio::{Client, Limits, tls::Tls};
 
@@ -55,14 +55,12 @@ fn main() {
         let port = args.server.rsplit_once(':').expect("an address has a port").1;
         args.server = format!("tls://localhost:{port}");
     }
-    let runtime = bench_harness::tokio_runtime(&args);
     if args.flavour == "wide-window" {
-        return runtime.block_on(burst_in_wide_window(&args));
+        return tokio_runtime(&args).block_on(burst_in_wide_window(&args));
     }
     if args.workload == Workload::Growth {
         // This future is not `Send`, so it cannot be spawned.
-        return runtime.block_on(zk_client::growth::run::<Tokio>(args));
+        return tokio_runtime(&args).block_on(zk_client::growth::run::<Tokio>(args));
     }
-    // Only a spawned task runs on the workers.
-    runtime.block_on(async { tokio::spawn(zk_client::run::<Tokio>(args)).await }).expect("the workload does not panic");
+    block_on_tokio(&args, zk_client::run::<Tokio>(args.clone()));
 }

@@ -1,5 +1,5 @@
-//! Benchmarks the crate `zookeeper-client`, on tokio's current-thread runtime (flavour `ct`) or
-//! with two workers (`mt`).
+//! Benchmarks the crate `zookeeper-client`, on tokio's current-thread runtime (flavour `ct`), or
+//! with two workers and the caller in a task (`mt`) or on the main thread (`main`).
 //!
 //! The crate queues a request when its method is called, before the future is polled. So the
 //! program pipelines requests by keeping their futures in a queue, and awaiting the oldest.
@@ -70,7 +70,5 @@ async fn run(args: Args) {
 
 fn main() {
     let args = Args::from_command_line();
-    let runtime = bench_harness::tokio_runtime(&args);
-    // Runs in a task, like the other clients: waking the future of `block_on` costs a system call.
-    runtime.block_on(runtime.spawn(run(args))).expect("the workload does not panic");
+    bench_harness::block_on_tokio(&args, run(args.clone()));
 }
