@@ -17,7 +17,7 @@ use std::{iter::Peekable, vec};
 
 use futures_core::Stream;
 
-use super::support::{futures::join_all, retry::throttling_delay, write_budget::WriteBudget};
+use super::support::{backoff::throttling_delay, futures::join_all, write_budget::WriteBudget};
 use crate::{
     client::{Call, Client, Error},
     code::ErrorCode,

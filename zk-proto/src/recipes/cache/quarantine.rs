@@ -16,7 +16,7 @@ use super::mirror::{
 use crate::{
     Instant,
     client::{Client, Error},
-    recipes::support::retry::{Backoff, jittered},
+    recipes::support::backoff::{Backoff, jittered},
 };
 
 /// The reads that have caused disconnects, by path.

@@ -28,7 +28,7 @@ use crate::{
             node_to_delete::NodeToDelete,
             parents::{ensure_container, with_parents},
             protected::OwnNode,
-            retry::{RetryLoop, WriteAttempt},
+            retry_loop::{RetryLoop, WriteAttempt},
             session::{ErrorClass, exists_after_sync, is_temporary_refusal},
             write_budget::WriteBudget,
         },
