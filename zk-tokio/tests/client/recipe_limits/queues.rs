@@ -12,7 +12,7 @@ use zk_tokio::{
     Acl, AuthInfo, Error, ErrorCode,
     acl::Perms,
     code::OpCode,
-    recipes::{IdQueue, LockStatus, Loss, Queue, Settled, Taken, WorkQueue},
+    recipes::{IdQueue, LockStatus, Loss, Queue, QueueLayout, Settled, Taken, WorkQueue},
 };
 
 use super::{MINUTE, SECOND, begin_outage, cluster_and_two_clients};
@@ -165,6 +165,52 @@ async fn an_item_that_is_put_back_stays_protected() {
 
     // The item is back at its old path, or the error would be `NoNode`.
     assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_is_put_back_skips_sequence_numbers_that_are_in_use() {
+    for numbers_in_use in [0, 1, 16] {
+        let is_back = put_back_into_recreated_queue(numbers_in_use).await;
+
+        assert!(is_back, "with {numbers_in_use} numbers in use");
+    }
+}
+
+/// Each skipped number makes the transaction larger, so there is a limit.
+#[tokio::test(start_paused = true)]
+async fn an_item_that_is_put_back_skips_no_more_than_16_sequence_numbers() {
+    assert!(!put_back_into_recreated_queue(17).await);
+}
+
+/// Cancels an exact take after its delete. Meanwhile, an operator has recreated the queue with
+/// entries that occupy the item's name, and the next `numbers_in_use` sequence numbers. Returns
+/// whether the item comes back with the first free number.
+async fn put_back_into_recreated_queue(numbers_in_use: usize) -> bool {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    // In this layout, names have no UUID, so they can collide.
+    let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator).exact();
+    let path_of = |number: usize| format!("/queue/queue-{number:010}");
+    _ = queue.put(b"job").await.unwrap();
+    let (item, _) = operator.get_data(&path_of(0)).await.unwrap();
+    cluster.delay_replies(SECOND);
+    let mut take = Box::pin(queue.take());
+    while cluster.get(&path_of(0)).is_some() {
+        assert!(timeout(SECOND / 2, &mut take).await.is_err());
+    }
+    operator.delete("/queue").await.unwrap();
+    operator.create("/queue", b"").await.unwrap();
+    // Each of these creates advances the queue's sequence counter, which ends at `next_number`.
+    let next_number = 1 + numbers_in_use;
+    let first_free_number = next_number + numbers_in_use;
+    for number in std::iter::once(0).chain(next_number..first_free_number) {
+        operator.create(&path_of(number), b"other").await.unwrap();
+    }
+
+    drop(take);
+    // Each name that the client tries takes a few delayed replies.
+    sleep(MINUTE * 5).await;
+
+    operator.get_data(&path_of(first_free_number)).await.is_ok_and(|(data, _)| data == item)
 }
 
 /// Once its delete is applied, a take must return the item even if its timeout has passed.
