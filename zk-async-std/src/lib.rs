@@ -17,6 +17,7 @@
 //! |---|---|
 //! | [`connect`] | opens a session with the default options |
 //! | [`builder`] | opens a session with your own options: timeouts, credentials, TLS |
+//! | [`Builder`](embedding::Builder) | has a method for each of these options |
 //! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
 //! | [`Call`] | a request that has not been sent yet; add a watch, a version or a timeout, then await it |
 //! | [`Stat`] | a node's metadata: versions, timestamps and size |
@@ -92,6 +93,9 @@ pub type Builder = zk_proto::client::Builder<AsyncStd>;
 /// Connects to an ensemble, `host:port,host:port/chroot`, with default options. Waits until the
 /// session is established.
 ///
+/// To set options such as timeouts, credentials or TLS, start with [`builder`] instead, and call
+/// the [builder's methods](embedding::Builder#implementations).
+///
 /// # Errors
 ///
 /// When the text is not a valid [`ConnectString`], or there is no session within 30 s. The error
@@ -100,7 +104,8 @@ pub async fn connect(servers: &str) -> Result<Client, Error> {
     builder(servers)?.connect().await
 }
 
-/// Returns a builder with these servers and default options. Finish with
+/// Returns a builder with these servers and default options. Change them with the
+/// [builder's methods](embedding::Builder#implementations). Finish with
 /// [`connect`](embedding::Builder::connect), or with
 /// [`connect_lazy`](embedding::Builder::connect_lazy), which does not wait for a connection.
 ///

@@ -19,6 +19,7 @@
 //! |---|---|
 //! | [`connect`] | opens a session with the default options |
 //! | [`builder`] | opens a session with your own options: timeouts, credentials, TLS |
+//! | [`Builder`](embedding::Builder) | has a method for each of these options |
 //! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
 //! | [`Wait`] | provides `.wait()`, which sends a request and blocks until the reply arrives |
 //! | [`Stat`] | a node's metadata: versions, timestamps and size |
@@ -106,6 +107,9 @@ pub type Builder = zk_proto::client::Builder<Blocking>;
 /// Connects to an ensemble, `host:port,host:port/chroot`, with default options. Waits until the
 /// session is established.
 ///
+/// To set options such as timeouts, credentials or TLS, start with [`builder`] instead, and call
+/// the [builder's methods](embedding::Builder#implementations).
+///
 /// # Errors
 ///
 /// When the text is not a valid [`ConnectString`], or there is no session within 30 s. The error
@@ -115,7 +119,8 @@ pub fn connect(servers: &str) -> Result<Client, Error> {
     builder(servers)?.connect().wait()
 }
 
-/// Returns a builder with these servers and default options. Finish with
+/// Returns a builder with these servers and default options. Change them with the
+/// [builder's methods](embedding::Builder#implementations). Finish with
 /// [`connect`](embedding::Builder::connect) and [`wait`](Wait::wait), or with
 /// [`connect_lazy`](embedding::Builder::connect_lazy), which does not wait for a connection.
 ///
