@@ -6,15 +6,12 @@ use zk_tokio::recipes::Lock;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = zk_tokio::connect(&crate::readmes::server()).await?;
-    let (path, _) = client.create("/job-", b"build it").ephemeral().sequential().await?;
-    let (data, _, mut watcher) = client.get_data(&path).watch().await?;
 
-    let held = Lock::new(&client, "/locks/jobs")?.acquire().await?;
-    held.run(async { println!("working on {data:?}") }).await?;
-    held.transaction().set_data(&path, b"done", None).await?; // fails if the lock's node is gone
-    held.release().await?;
+    let guard = Lock::new(&client, "/locks/report")?.acquire().await?;
+    // If the lock is lost, `run` cancels the work and returns an error.
+    guard.run(async { println!("writing the report") }).await?;
+    guard.release().await?;
 
-    println!("the watch fired: {:?}", watcher.changed().await?.kind);
     client.close().await;
     Ok(())
 }
@@ -110,20 +107,16 @@ fn runs() -> impl std::process::Termination { crate::readmes::run(main) }
 }
 
 mod zk_tokio_readme_1 {
-use zk_tokio::{Error, recipes::Lock};
+use zk_tokio::recipes::Lock;
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = zk_tokio::connect(&crate::readmes::server()).await?;
 
-    let (path, _) = client.create("/job-", b"build it").ephemeral().sequential().await?;
-    let (data, stat, mut watcher) = client.get_data(&path).watch().await?;
-    client.set_data(&path, b"done").version(stat.version).await?;
-    println!("{data:?} was replaced: {:?}", watcher.changed().await?);
-
-    let held = Lock::new(&client, "/locks/report")?.acquire().await?;
-    held.transaction().set_data(&path, b"reported", None).await?; // fails if the lock was lost
-    held.release().await?;
+    let guard = Lock::new(&client, "/locks/report")?.acquire().await?;
+    // If the lock is lost, `run` cancels the work and returns an error.
+    guard.run(async { println!("writing the report") }).await?;
+    guard.release().await?;
 
     client.close().await;
     Ok(())
