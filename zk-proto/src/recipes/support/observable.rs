@@ -30,6 +30,18 @@ impl Status for () {
     fn end(&mut self) {}
 }
 
+/// What an update has done to a value, and so which readers it wakes.
+#[derive(Clone, Copy)]
+pub(crate) enum Change {
+    /// Readers can see no difference.
+    Invisible,
+    /// The value is still incomplete, like a cache that has loaded some more nodes. Readers in
+    /// [`Observable::wait_for_result`] are not woken.
+    Progress,
+    /// Wakes all readers.
+    Other,
+}
+
 /// Returns the task's and the handle's side of a new status.
 pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
     let (mut publisher, subscription) = standalone_channel(value);
@@ -113,14 +125,19 @@ impl<T> Observable<T> {
 
     /// Changes the value. If `change` returns true, wakes all waiting readers.
     pub(crate) fn update(&self, change: impl FnOnce(&mut T) -> bool) {
+        self.update_gradually(|value| if change(value) { Change::Other } else { Change::Invisible });
+    }
+
+    /// As [`update`](Self::update), for a value that takes many updates to become complete.
+    pub(crate) fn update_gradually(&self, change: impl FnOnce(&mut T) -> Change) {
         self.update_slot(|slot| {
-            let has_changed = change(&mut slot.value);
+            let outcome = change(&mut slot.value);
             // A task may still run when its client has ended. End the value again, so that `change`
             // cannot revive it, for example by marking a lost lock as held.
             if slot.has_ended {
                 (slot.end)(&mut slot.value);
             }
-            has_changed
+            outcome
         });
     }
 
@@ -130,15 +147,17 @@ impl<T> Observable<T> {
             (slot.end)(&mut slot.value);
             let is_first_call = !slot.has_ended;
             slot.has_ended = true;
-            is_first_call
+            if is_first_call { Change::Other } else { Change::Invisible }
         });
     }
 
-    /// Runs `change` under the lock. If it returns true, wakes the readers after unlocking.
-    fn update_slot(&self, change: impl FnOnce(&mut Slot<T>) -> bool) {
-        let has_changed = change(&mut self.slot());
-        if has_changed {
-            self.0.readers.wake_by_ref();
+    /// Runs `change` under the lock, and wakes the readers after unlocking.
+    fn update_slot(&self, change: impl FnOnce(&mut Slot<T>) -> Change) {
+        let outcome = change(&mut self.slot());
+        match outcome {
+            Change::Invisible => {}
+            Change::Progress => self.0.readers.wake_for_progress(),
+            Change::Other => self.0.readers.wake_by_ref(),
         }
     }
 
@@ -152,6 +171,13 @@ impl<T> Observable<T> {
     /// As [`wait_for`](Self::wait_for), but returns `None` when the status has ended.
     pub(crate) async fn wait_for_or_end<U>(&self, mut extract: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
         let mut wait = self.wait();
+        poll_fn(|cx| self.poll_wait_for_or_end(&mut wait, cx, &mut extract)).await
+    }
+
+    /// As [`wait_for_or_end`](Self::wait_for_or_end), but sleeps through [`Change::Progress`].
+    /// Waking a reader on another thread costs more than the update itself.
+    pub(crate) async fn wait_for_result<U>(&self, mut extract: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
+        let mut wait = self.0.readers.registration_for_result();
         poll_fn(|cx| self.poll_wait_for_or_end(&mut wait, cx, &mut extract)).await
     }
 

@@ -84,7 +84,7 @@ impl RetryTrigger {
                 () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
-        status.wait_for_or_end(&extract).await.ok_or_else(|| client_ended_error(client))?
+        status.wait_for_result(&extract).await.ok_or_else(|| client_ended_error(client))?
     }
 
     /// Waits until the caller may return the stored `error`. After [`NO_AUTH`], that is when a new

@@ -14,7 +14,15 @@ pub(crate) struct Wakers(Mutex<Table>);
 #[derive(Debug, Default)]
 struct Table {
     wakers: BTreeMap<u64, Waker>,
+    /// The tasks that [`Wakers::wake_for_progress`] skips.
+    ignoring_progress: BTreeMap<u64, Waker>,
     last_key: u64,
+}
+
+impl Table {
+    fn list_of(&mut self, wait: &Wait) -> &mut BTreeMap<u64, Waker> {
+        if wait.ignores_progress { &mut self.ignoring_progress } else { &mut self.wakers }
+    }
 }
 
 /// One task's registration in [`Wakers`]. Dropping it removes the task's waker.
@@ -22,6 +30,7 @@ struct Table {
 pub(crate) struct Wait {
     wakers: Arc<Wakers>,
     key: Option<u64>,
+    ignores_progress: bool,
 }
 
 impl Wakers {
@@ -31,7 +40,18 @@ impl Wakers {
 
     /// Returns an empty registration. Call [`Wait::register`] on it in each poll.
     pub(crate) fn registration(self: &Arc<Self>) -> Wait {
-        Wait { wakers: self.clone(), key: None }
+        Wait { wakers: self.clone(), key: None, ignores_progress: false }
+    }
+
+    /// As [`registration`](Self::registration), for a task that waits only for a result.
+    pub(crate) fn registration_for_result(self: &Arc<Self>) -> Wait {
+        Wait { wakers: self.clone(), key: None, ignores_progress: true }
+    }
+
+    /// Wakes all tasks except those that wait only for a result.
+    pub(crate) fn wake_for_progress(&self) {
+        let wakers = mem::take(&mut self.lock().wakers);
+        wakers.into_values().for_each(Waker::wake);
     }
 }
 
@@ -41,7 +61,10 @@ impl Wake for Wakers {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let wakers = mem::take(&mut self.lock().wakers);
+        let mut table = self.lock();
+        let mut wakers = mem::take(&mut table.wakers);
+        wakers.append(&mut table.ignoring_progress);
+        drop(table);
         wakers.into_values().for_each(Waker::wake);
     }
 }
@@ -51,7 +74,7 @@ impl Wait {
     /// that waker may drop a task, so the caller must not hold a lock when it does so.
     pub(crate) fn register(&mut self, cx: &Context<'_>) -> Option<Waker> {
         let mut table = self.wakers.lock();
-        if let Some(waker) = self.key.and_then(|key| table.wakers.get_mut(&key)) {
+        if let Some(waker) = self.key.and_then(|key| table.list_of(self).get_mut(&key)) {
             if waker.will_wake(cx.waker()) {
                 return None;
             }
@@ -61,14 +84,14 @@ impl Wait {
         table.last_key += 1;
         let key = table.last_key;
         self.key = Some(key);
-        table.wakers.insert(key, cx.waker().clone());
+        table.list_of(self).insert(key, cx.waker().clone());
         None
     }
 }
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        let waker = self.key.and_then(|key| self.wakers.lock().wakers.remove(&key));
+        let waker = self.key.and_then(|key| self.wakers.lock().list_of(self).remove(&key));
         // Outside the lock, because dropping a waker may drop a task.
         drop(waker);
     }

@@ -1,6 +1,6 @@
 //! Caches and tree walks under load and concurrent changes.
 
-use std::time::Duration;
+use std::{future::poll_fn, pin::pin, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use zk_tokio::{
@@ -35,6 +35,41 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();
 
     assert_eq!(view.len(), 1);
+}
+
+/// If the caller is on another thread than the driver, each needless wake is a context switch.
+#[tokio::test(start_paused = true)]
+async fn a_loading_cache_wakes_callers_of_changed_but_not_of_synced() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    let nodes = (0..500).map(|number| format!("/tree/{number}"));
+    nodes.fold(operator.multi().create("/tree", b""), |multi, path| multi.create(path, b"")).await.unwrap();
+    cluster.delay_replies(SECOND / 20);
+    let cache = TreeCache::new(&client, "/tree").unwrap();
+    let observed = cache.clone();
+    let partial_views = tokio::spawn(async move {
+        let mut view = observed.snapshot();
+        let mut count = 0;
+        loop {
+            view = observed.changed(&view).await.unwrap();
+            if view.synced().is_some() {
+                return count;
+            }
+            count += 1;
+        }
+    });
+
+    let mut synced = pin!(cache.synced());
+    let mut polls = 0;
+    let view = poll_fn(|cx| {
+        polls += 1;
+        synced.as_mut().poll(cx)
+    })
+    .await;
+
+    assert_eq!(view.unwrap().len(), 501);
+    assert_eq!(polls, 2, "one poll starts the wait, and one ends it");
+    let partial_views = partial_views.await.unwrap();
+    assert!(partial_views >= 3, "the load had only {partial_views} steps");
 }
 
 /// Changes arrive faster than replies, so the cache always has reads in flight. `synced` must wait
