@@ -74,7 +74,7 @@ pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Resu
         let attempt = delivery.count().unwrap_or(1);
         match delivery.run(ship(&order, attempt)).await {
             Ok(Ok(())) => match delivery.ack().await? {
-                // `Unknown` means that the order is gone, but another worker may have acked it.
+                // After `Unknown`, the ack may or may not have been applied. The work is done.
                 Settled::Done | Settled::Unknown => {
                     println!("{name}  has done {order}");
                     _ = done.lock().await.insert(order, name);
