@@ -41,6 +41,7 @@ fn one_leader_ships_each_order_once() {
 
         // A leader lists the orders once a second, so 10 times here. A fault adds
         // a few such requests, but a second leader would make it 20.
+        // `GetChildren2` is the protocol's name for the request of `get_children`.
         let lists = || cluster.requests()[&OpCode::GetChildren2];
         let before = lists();
         sleep(Duration::from_secs(10)).await;

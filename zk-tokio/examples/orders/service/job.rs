@@ -18,7 +18,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             loop {
                 let (orders, _) = client.get_children("/orders/new").await?;
                 for order in orders.iter().take(config.rate()) {
-                    // The server applies this only while the term lasts.
+                    // The server refuses this if another candidate has taken over.
                     candidate
                         .transaction(&term)
                         .delete(&format!("/orders/new/{order}"), None)
