@@ -13,7 +13,8 @@ use bytes::{Buf, Bytes};
 pub struct Transmit {
     /// The current chunk, which is empty only if `rest` is too. A single chunk needs no allocation.
     first: Bytes,
-    rest: VecDeque<Bytes>,
+    /// An `Option`, because `None` is cheaper to measure and to drop than an empty queue.
+    rest: Option<VecDeque<Bytes>>,
     /// An optional hint that the machine had nothing more to send, so that the caller can skip
     /// another `poll_transmit`.
     #[cfg(feature = "client")]
@@ -29,7 +30,7 @@ impl Transmit {
         if self.first.is_empty() {
             self.first = chunk;
         } else {
-            self.rest.push_back(chunk);
+            self.rest.get_or_insert_default().push_back(chunk);
         }
     }
 }
@@ -49,7 +50,7 @@ impl From<Bytes> for Transmit {
 impl Buf for Transmit {
     #[inline]
     fn remaining(&self) -> usize {
-        self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
+        self.first.len() + self.rest.as_ref().map_or(0, |rest| rest.iter().map(Bytes::len).sum())
     }
 
     #[inline]
@@ -59,7 +60,8 @@ impl Buf for Transmit {
 
     #[cfg(feature = "std")]
     fn chunks_vectored<'a>(&'a self, slices: &mut [std::io::IoSlice<'a>]) -> usize {
-        let chunks = core::iter::once(&self.first).chain(&self.rest).filter(|chunk| !chunk.is_empty());
+        let rest = self.rest.iter().flatten();
+        let chunks = core::iter::once(&self.first).chain(rest).filter(|chunk| !chunk.is_empty());
         let mut count = 0;
         for (slice, chunk) in slices.iter_mut().zip(chunks) {
             *slice = std::io::IoSlice::new(chunk);
@@ -72,7 +74,7 @@ impl Buf for Transmit {
     fn advance(&mut self, mut count: usize) {
         while count >= self.first.len() {
             count -= self.first.len();
-            match self.rest.pop_front() {
+            match self.rest.as_mut().and_then(VecDeque::pop_front) {
                 Some(next) => self.first = next,
                 None => {
                     self.first = Bytes::new();

@@ -64,6 +64,7 @@ impl BufferPool {
     }
 
     /// Replaces the empty `input` after a large frame, or frees it if `clear` has asked for that.
+    #[inline]
     fn recycle(&mut self, input: &mut BytesMut, last_frame_bytes: usize) {
         if last_frame_bytes >= LARGE_BYTES {
             self.take_back(core::mem::take(input));
