@@ -85,7 +85,7 @@ pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Resu
                 println!("{name}  has failed at {order}: {error}");
                 // The order waits 2 s, then 4 s, and so on: four minutes until its eighth attempt.
                 delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;
-                // Unless the order is at fault, this worker's host may be. So it pauses too.
+                // If the order is valid, this worker's host may be broken, so pause it too.
                 if error.kind() != io::ErrorKind::InvalidInput {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
