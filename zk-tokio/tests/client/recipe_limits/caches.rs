@@ -41,8 +41,8 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
 #[tokio::test(start_paused = true)]
 async fn a_loading_cache_wakes_callers_of_changed_but_not_of_synced() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
-    let nodes = (0..500).map(|number| format!("/tree/{number}"));
-    nodes.fold(operator.multi().create("/tree", b""), |multi, path| multi.create(path, b"")).await.unwrap();
+    let paths: Vec<_> = (0..500).map(|number| format!("/tree/{number}")).collect();
+    paths.iter().fold(operator.multi().create("/tree", b""), |multi, path| multi.create(path, b"")).await.unwrap();
     cluster.delay_replies(SECOND / 20);
     let cache = TreeCache::new(&client, "/tree").unwrap();
     let observed = cache.clone();
