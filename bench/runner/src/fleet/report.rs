@@ -26,7 +26,7 @@ pub(super) struct Figures {
     pub(super) presumed_lost: u64,
     pub(super) failed_calls: u64,
     pub(super) slowest_call: Duration,
-    /// The column "views right after, s": the seconds until all views were correct.
+    /// The column "time to recover": the seconds until all views were correct.
     pub(super) views: CacheRecovery,
     pub(super) requests: u64,
     pub(super) bytes: u64,
@@ -52,7 +52,7 @@ pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[L
     };
     let mut text = format!(
         "{runs} with {size} clients, on\n{machine}:\n\n\
-         | event | client | locks lost | failed calls | slowest call, s | views right after, s | 1000 requests | MB |\n\
+         | event | client | locks lost | failed calls | slowest call (s) | time to recover (s) | requests (thousands) | traffic (MB) |\n\
          |---|---|---:|---:|---:|---:|---:|---:|\n"
     );
     let mut notes = String::new();
