@@ -4,9 +4,8 @@ use crate::{TIMEOUT, eventually, make_serial_requests, prelude::*, server_and_cl
 
 const LIMIT: Duration = Duration::from_millis(50);
 
-/// A timeout that fails to wake a thread still ends its call later: at the next heartbeat, or after
-/// [`TIMEOUT`]. This bound only tells these cases from a timeout that works.
-const GRACE: Duration = Duration::from_secs(TIMEOUT.as_secs() / 2);
+/// How much later a timeout may end a call on a busy machine.
+const GRACE: Duration = Duration::from_millis(400);
 
 /// Makes enough serial requests that callers take over reading the socket from the background
 /// thread.
@@ -14,21 +13,6 @@ fn let_callers_read_the_socket(client: &Client) {
     make_serial_requests(client, 100);
 }
 
-/// Returns a time before which no later timeout or timer of the client starts.
-///
-/// `Instant::now` is no such time. A timeout starts at the time that the driver has read for its
-/// turn, and a busy machine can suspend that turn before the call is made.
-fn earliest_start(client: &Client) -> Instant {
-    let now = Instant::now();
-    // The first timer may fire in such an old turn, but the second needs a new one. They also reset
-    // the driver's own timer, which could be left from connecting, and hide a lost wake-up.
-    for _ in 0..2 {
-        wait_or_panic(client.sleep(Duration::ZERO)).unwrap();
-    }
-    now
-}
-
-#[track_caller]
 fn assert_elapsed(begin: Instant, limit: Duration) {
     let elapsed = begin.elapsed();
     assert!(limit <= elapsed && elapsed < limit + GRACE, "{elapsed:?} for a limit of {limit:?}");
@@ -43,7 +27,7 @@ fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
     // `timeout` limits the request, whereas `wait_timeout` limits this thread's wait for any
     // future.
     for limit in [LIMIT, Duration::from_millis(3)] {
-        let begin = earliest_start(&client);
+        let begin = Instant::now();
         let error = client.exists("/").timeout(limit).wait().unwrap_err();
         assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
         assert_elapsed(begin, limit);
@@ -57,16 +41,25 @@ fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
 
 #[test]
 fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
+    // A timeout that fails to wake the other thread still fires, at the next heartbeat or after
+    // `TIMEOUT`. This bound tells only that case from a timeout that works.
+    let too_late = TIMEOUT / 2;
     // Each limit needs a new client: a caller stops driving once two replies are outstanding.
     for limit in [Duration::from_millis(1), LIMIT] {
         let (server, client) = &server_and_client();
         let (sender, receiver) = mpsc::channel();
+        // Replaces the driver's timer from connecting, which could hide a lost wake-up.
+        wait_or_panic(client.sleep(Duration::from_millis(1))).unwrap();
 
         thread::scope(|scope| {
             scope.spawn(move || {
                 let_callers_read_the_socket(client);
+                // A timeout starts at the time that the driver has read last. One more request
+                // ensures that this is after `begin`, however long the machine suspends a thread.
+                let begin = Instant::now();
+                make_serial_requests(client, 1);
                 server.pause();
-                sender.send(earliest_start(client)).unwrap();
+                sender.send(begin).unwrap();
                 wait_or_panic(client.exists("/")).unwrap();
             });
             let begin = receiver.recv().unwrap();
@@ -74,9 +67,10 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
             let error = wait_or_panic(client.exists("/").timeout(limit)).unwrap_err();
 
-            assert!(matches!(error, Error::TimedOut { .. }), "{error:?}");
-            assert_elapsed(begin, limit);
+            let elapsed = begin.elapsed();
             server.resume();
+            assert!(matches!(error, Error::TimedOut { .. }), "{error:?}");
+            assert!(limit <= elapsed && elapsed < too_late, "{elapsed:?} for a limit of {limit:?}");
         });
     }
 }
@@ -85,7 +79,7 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
     let (_server, client) = server_and_client();
     let (sender, receiver) = mpsc::channel();
-    let begin = earliest_start(&client);
+    let begin = Instant::now();
 
     client.spawn(|client| async move {
         client.sleep(LIMIT).await.unwrap();
@@ -114,7 +108,7 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
     let begin = Instant::now();
     assert!(last.wait_timeout(LIMIT).is_err());
     assert_elapsed(begin, LIMIT);
-    let begin = earliest_start(&client);
+    let begin = Instant::now();
     assert!(matches!(client.exists("/").timeout(LIMIT).wait(), Err(Error::TimedOut { .. })));
     assert_elapsed(begin, LIMIT);
 
