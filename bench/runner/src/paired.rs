@@ -133,7 +133,7 @@ mod tests {
         let text = render(&results, "peer");
 
         // The ratio of the medians would be 2.
-        assert!(text.ends_with("| ours | 3 | 0.50 (0.50–1.25), tie | – |\n"), "{text}");
+        assert!(text.ends_with("| ours | 3 | 0.50 (0.50–1.25), tie | – | – |\n"), "{text}");
     }
 
     #[test]
