@@ -5,14 +5,12 @@ use core::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
     task::{Context, Poll},
-    time::Duration,
 };
 use std::sync::Arc;
 
 use super::{
     Error,
     state::{
-        ClientState,
         shared::{Readiness, Shared},
         slots::Key,
         timers::When,
@@ -42,11 +40,6 @@ impl Sleep {
             timer
         });
         Self { shared: shared.clone(), timer }
-    }
-
-    /// Returns how long the timer still runs.
-    pub(super) fn remaining(&self, state: &ClientState) -> Duration {
-        state.timers.remaining(self.timer, state.now())
     }
 }
 

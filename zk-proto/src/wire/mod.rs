@@ -12,6 +12,7 @@ mod decoder;
 mod encoder;
 mod frame;
 mod jute;
+mod payload_copies;
 mod text;
 
 pub(crate) use buffer_pool::BufferPool;
@@ -21,4 +22,5 @@ pub use decoder::{DecodeError, DecodeErrorKind, Decoder};
 pub use encoder::{Encoder, Payload, Splice};
 pub use frame::{FrameError, reserve_frame, split_frame};
 pub use jute::{Jute, Secret};
+pub(crate) use payload_copies::PayloadCopies;
 pub use text::Text;

@@ -218,7 +218,7 @@ fn make_mixed_calls(client: &Client) {
         }
         for request in many {
             // Ignore the result, because `send` fails if the send queue is full. The unwrapped
-            // calls above do not use `send`, and so wait for room.
+            // calls above do not use `send`, and so are queued anyway.
             _ = block_on(request);
         }
     }
@@ -228,7 +228,7 @@ fn make_mixed_calls(client: &Client) {
 #[test]
 fn many_threads_share_a_client() {
     let mut config = config();
-    // Any small limits would do: they make the threads compete for room.
+    // Any small limits would do: they make the threads overfill the send queue.
     config.limits.backlog_requests = 8;
     config.limits.in_flight_requests = 4;
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));

@@ -154,6 +154,25 @@ fn the_future_of_a_sent_request_is_small() {
     run(async |env| assert_size(env.client.get_data("/").send(), 48));
 }
 
+#[test]
+fn the_future_of_an_awaited_call_is_small() {
+    run(async |env| assert_size(env.client.get_data("/").into_future(), 136));
+}
+
+#[test]
+fn calls_beyond_the_limit_share_one_copy_of_the_data_that_they_borrow() {
+    let mut config = config();
+    config.limits.backlog_requests = 1;
+    let (_server, client) = ScriptedServer::connected_with(Builder::from_config(config));
+    let _fills_the_queue = client.exists("/").send();
+    let data = vec![1; 500_000];
+    let mut writes = Vec::new();
+
+    let used = measure(|| writes.extend((0..100).map(|_| ManualTask::pending(client.set_data("/a", &data)))));
+
+    assert!(used.bytes_max < 700_000, "{used:?}");
+}
+
 /// A caller's future contains those that it awaits, so each of its tasks pays for them.
 #[test]
 fn the_futures_of_common_recipes_are_small() {

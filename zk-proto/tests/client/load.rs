@@ -80,7 +80,7 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
             env.limit_replies_per_second(100);
             let read = |client: Client| env.spawn(async move { client.get_data("/").await });
-            // Twice as many reads as the send queue holds. The excess callers wait for room.
+            // Twice as many reads as the send queue holds. The excess calls are queued anyway.
             let _reads = Vec::from_iter((0..4_000).map(|_| read(env.client.clone())));
 
             // After a reconnect, the holder checks its node. 1.5 s suffice for the reconnect and
@@ -95,7 +95,7 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             env.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::StopAnswering));
             env.sleep_ms(1_300).await;
             assert_eq!(env.faults().len(), 1, "the sync has reached the server");
-            // Callers still wait for room, so the send queue was full when the `sync` overtook it.
+            // Calls still exceed the limit, so the send queue was full when the `sync` overtook it.
             assert!(env.client.metrics().waiting > 0);
         },
     );

@@ -47,6 +47,7 @@ mod test_env;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod try_acquire;
+mod unpolled;
 mod views;
 mod watchers;
 mod withheld;

@@ -181,7 +181,7 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
 fn every_caller_waiting_on_a_full_send_queue_is_served() {
     in_many_schedules(|| {
         let mut config = Config::new("zk:2181".parse().unwrap());
-        // One request can be queued, and one in flight. Further callers wait for room.
+        // One request can be queued, and one in flight. Further calls exceed the limit.
         config.limits.backlog_requests = 1;
         config.limits.in_flight_requests = 1;
         run(Builder::from_config(config), ServerOptions::default(), |client| {
@@ -281,15 +281,6 @@ fn the_scenarios_find_a_driver_that_sleeps_despite_a_request() {
     assert_bug_is_found(
         "lets the driver sleep despite a request made during its poll",
         each_caller_gets_the_reply_to_its_own_request,
-    );
-}
-
-#[cfg(zk_broken)]
-#[test]
-fn the_scenarios_find_a_missed_wake_up_when_the_send_queue_has_room() {
-    assert_bug_is_found(
-        "does not wake the next caller in the wait queue",
-        every_caller_waiting_on_a_full_send_queue_is_served,
     );
 }
 

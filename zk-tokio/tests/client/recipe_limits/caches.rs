@@ -21,7 +21,7 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     operator.multi().create("/members", b"").create("/members/a", b"").await.unwrap();
     let round_trip = SECOND / 10;
     cluster.delay_replies(round_trip);
-    // Far more calls than the 8 + 4 that fit. An awaited call waits for room in the queue.
+    // Far more calls than the 8 + 4 that fit. An awaited call is queued anyway.
     let mut load = tokio::task::JoinSet::new();
     for _ in 0..100 {
         let client = client.clone();
@@ -29,7 +29,7 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     }
     // Let the tasks fill the queue, but continue before the first reply.
     sleep(round_trip / 2).await;
-    // `send` cannot wait for room, so it shows that the queue is full.
+    // `send` respects the limit, so it shows that the queue is full.
     assert_eq!(client.exists("/").send().await, Err(Error::Full));
 
     let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();

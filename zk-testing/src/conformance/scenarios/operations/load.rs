@@ -120,7 +120,7 @@ async fn write_and_read_back(client: Client, number: usize) -> Result<(), Error>
     Ok(())
 }
 
-/// When the send queue is full, `.await` waits for room, and `.send()` fails with `Error::Full`.
+/// When the send queue is full, `.await` succeeds, and `.send()` fails with `Error::Full`.
 pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: TestContext) {
     let mut limits = Limits::default();
     limits.backlog_requests = 8;
