@@ -2,7 +2,7 @@
 //!
 //! [`for_each_hold`] polls a future once, twice and so on, and then holds it.
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::join_all, stream};
 use smol::future::{or, poll_fn};
 use zk_proto::Limits;
 
@@ -146,4 +146,20 @@ fn the_consumer_of_a_buffered_stream_can_make_calls() {
         assert_eq!(env.data("/progress").unwrap(), "50");
     };
     run_with(with_small_limits, script);
+}
+
+#[test]
+fn large_batched_writes_block_no_later_write() {
+    for_each_hold(async |env, hold| {
+        env.other_client.create("/a", b"").await.unwrap();
+        let batcher = WriteBatcher::new(&env.client);
+        let writer = batcher.clone();
+        let writes = async move {
+            join_all((0..10).map(|_| writer.write(Op::set_data("/a", vec![0; 300_000], None)))).await;
+        };
+        let Some(_held) = hold.poll(env, Box::pin(writes)).await else { return false };
+
+        hold.assert_finishes(env, "the next write", batcher.write(Op::set_data("/a", b"", None))).await.unwrap();
+        true
+    });
 }

@@ -12,7 +12,8 @@ use zk_testing::size::sized;
 
 use super::{
     PrintOnPanic,
-    kinds::{Action, CountedWrite, LocalFuture, Recipe, Waiting},
+    kinds::{CountedWrite, Recipe},
+    single_calls::{Call, calls_of, prepare},
 };
 use crate::prelude::*;
 
@@ -26,28 +27,8 @@ struct Case {
     times_out: bool,
 }
 
-/// One call of a recipe.
-#[derive(Clone, Copy, Debug)]
-enum Call {
-    Acquire,
-    Release,
-    Remove,
-    Block,
-    Wait,
-    Unblock,
-    OneShot,
-}
-
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    let calls: &[Call] = match recipe {
-        Recipe::Exclusive(_) => &[Call::Acquire, Call::Release],
-        // A view only reads.
-        Recipe::Watching(_) => &[],
-        Recipe::KeptNode(_) => &[Call::Remove],
-        Recipe::Waiting(_) => &[Call::Block, Call::Wait, Call::Unblock],
-        Recipe::OneShot(_) | Recipe::CountedWrite(_) => &[Call::OneShot],
-    };
-    for &call in calls {
+    for &call in calls_of(recipe) {
         let mut position = 0;
         while check_position(name, recipe, call, position) {
             position += 1;
@@ -118,54 +99,6 @@ fn has_queued_delete_during_outage(env: &TestEnv, outage_begins_at: usize) -> bo
     let ops: Vec<_> =
         env.requests().iter().skip(outage_begins_at.saturating_sub(1)).map(|request| request.op).collect();
     ops.starts_with(&[OpCode::Exists, OpCode::RemoveWatches, OpCode::Delete])
-}
-
-/// Starts the call that is to be abandoned. Its result does not matter.
-type Start = Box<dyn FnOnce() -> LocalFuture<'static>>;
-
-/// Brings the recipe into the state in which it can make `call`. Also returns the recipe's handle,
-/// if that outlives the call.
-async fn prepare(env: &TestEnv, recipe: &Recipe, call: Call) -> (Option<Box<dyn Any>>, Start) {
-    let client = env.client.clone();
-    let other = &env.other_client;
-    match (recipe, call) {
-        (Recipe::Exclusive(recipe), Call::Acquire) => {
-            (recipe.prepare)(other).await.unwrap();
-            (None, start_action(&recipe.acquire, client))
-        }
-        (Recipe::Exclusive(recipe), Call::Release) => {
-            let holder = env.acquire_uncontended(recipe, &client).await;
-            let release = async move {
-                if let Some(release) = holder.release() {
-                    _ = release.await;
-                }
-            };
-            (None, Box::new(|| Box::pin(release)))
-        }
-        (Recipe::KeptNode(keep), Call::Remove) => {
-            let keeper = keep(&client);
-            (None, Box::new(|| Box::pin(async { _ = keeper.remove().await })))
-        }
-        (Recipe::Waiting(Waiting { block, .. }), Call::Block) => (None, start_action(block, client)),
-        (Recipe::Waiting(Waiting { block, wait: action, .. }), Call::Wait)
-        | (Recipe::Waiting(Waiting { block, unblock: action, .. }), Call::Unblock) => {
-            block(other).await.unwrap();
-            (None, start_action(action, client))
-        }
-        (Recipe::OneShot(new) | Recipe::CountedWrite(CountedWrite { new, .. }), Call::OneShot) => {
-            let calls = new(&client);
-            // The second call finds nodes that it can change.
-            calls().await.unwrap();
-            let handle = Box::new(calls.clone());
-            (Some(handle), Box::new(|| Box::pin(async move { _ = calls().await })))
-        }
-        _ => unreachable!("this kind of recipe has no {call:?}"),
-    }
-}
-
-fn start_action<T: 'static>(action: &Action<T>, client: Client) -> Start {
-    let action = action.clone();
-    Box::new(|| Box::pin(async move { _ = action(&client).await }))
 }
 
 /// Lets the other client create the nodes that `call` would change. The result keeps them alive.

@@ -2,9 +2,9 @@
 //! may wrongly report held, leading or fresh, and no future may hang.
 //!
 //! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
-//! runs nine suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
-//! (from backups), [`operators`], [`withheld_events`], [`faults`], [`permissions`] and
-//! [`abandoned_calls`].
+//! runs these suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
+//! (from backups), [`operators`], [`withheld_events`], [`faults`], [`permissions`],
+//! [`abandoned_calls`] and [`unpolled_calls`].
 //!
 //! [`options`] lists the setters of each recipe, and generates a second test for it. That test runs
 //! the suite [`setters`], and the part of [`permissions`] that needs the recipe's `acl` setter.
@@ -32,6 +32,8 @@ mod queries;
 mod queues;
 mod restores;
 mod setters;
+mod single_calls;
+mod unpolled_calls;
 mod validity;
 mod view_macros;
 mod withheld_events;
@@ -39,6 +41,7 @@ mod withheld_events;
 fn check(name: &str, recipe: &kinds::Recipe) {
     permissions::check(name, recipe);
     abandoned_calls::check(name, recipe);
+    unpolled_calls::check(name, recipe);
     withheld_events::check(recipe);
     validity::check(recipe);
     ends::check(recipe);
