@@ -165,3 +165,57 @@ fn keeper_may_answer_pings_out_of_order_and_leave_a_close_unanswered() {
     pair.disconnect();
     assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Ended(Closed)"]);
 }
+
+/// Gives 20 sessions on the server `a` a new server list, and returns how many leave that server.
+fn count_moves_after_new_list(list: &str, connect: fn(&mut Pair)) -> usize {
+    let moves = |&seed: &u8| {
+        let mut pair = Pair::seeded(config_with(|config| config.servers = servers("a")), seed);
+        connect(&mut pair);
+        pair.take_events();
+
+        pair.with_session(|session| session.set_servers(servers(list)));
+        for request in pair.take_requests() {
+            pair.answer(&request, &data_body(ALL_FEATURES));
+        }
+        pair.run_timers();
+
+        pair.take_events().iter().any(|event| event == "Suspended(Left)")
+    };
+    (0..20).filter(moves).count()
+}
+
+fn connect_to_keeper(pair: &mut Pair) {
+    pair.connect(&keeper_handshake());
+    pair.answer_next(&data_body(ALL_FEATURES));
+}
+
+#[test]
+fn a_session_does_not_leave_keeper_to_balance_the_load() {
+    assert!(count_moves_after_new_list("a,b,c", |pair| _ = pair.connect(&Handshake::default())) > 0);
+
+    assert_eq!(count_moves_after_new_list("a,b,c", connect_to_keeper), 0);
+    // The list changes before the server has sent its features.
+    assert_eq!(count_moves_after_new_list("a,b,c", |pair| _ = pair.connect(&keeper_handshake())), 0);
+}
+
+#[test]
+fn a_session_leaves_a_keeper_that_is_no_longer_listed() {
+    assert_eq!(count_moves_after_new_list("b,c", connect_to_keeper), 20);
+}
+
+#[test]
+fn a_session_on_keeper_does_not_look_for_a_preferred_server() {
+    let mut pair = Pair::new(config_with(|config| {
+        config.servers = servers("near,far");
+        config.preferred = Some(Preference::new(|server| &*server.host == "near"));
+    }));
+    assert_eq!(&*pair.wait_for_dial().host, "near");
+    pair.disconnect();
+
+    connect_to_keeper(&mut pair);
+
+    for _ in 0..200 {
+        pair.advance_answering_pings(SECOND / 2);
+        assert_eq!(pair.session().wants_probe(), None);
+    }
+}
