@@ -198,3 +198,41 @@ fn the_next_session_begins_at_a_preferred_server() {
 
     assert_eq!(&*pair.wait_for_dial().host, "c");
 }
+
+/// Returns a session that another server has refused, and whose successor has a queued read.
+fn renewed_after(home_reaction: Action) -> Pair {
+    let (mut pair, home) = connected_to_home();
+    pair.disconnect();
+    refuse_elsewhere(&mut pair, &home);
+    assert!(pair.wait_for_dial().same_place(&home));
+    home_reaction(&mut pair);
+    assert!(pair.with_session(|session| session.renew()));
+    pair.submit_with(&GetData::new("/own"), 'r', with_resend()).unwrap();
+    pair
+}
+
+#[test]
+fn the_successor_of_a_local_session_syncs_before_it_reads_until_a_sync_has_succeeded() {
+    let mut pair = renewed_after(Pair::disconnect);
+
+    pair.connect(&Handshake::default());
+    assert_eq!(pair.take_ops(), [OpCode::Sync, OpCode::GetData]);
+
+    pair.reconnect();
+    let requests = pair.take_requests();
+    assert_eq!(ops(&requests), [OpCode::Sync, OpCode::GetData]);
+    pair.answer(&requests[0], b"\0\0\0\x01/");
+    pair.refuse(&requests[1], ErrorCode::NoNode);
+
+    pair.reconnect();
+    assert_eq!(pair.take_ops(), []);
+}
+
+#[test]
+fn the_successor_of_a_session_that_its_own_server_has_ended_does_not_sync() {
+    let mut pair = renewed_after(|pair| _ = pair.connect(&Handshake::session_expired()));
+
+    pair.connect(&Handshake::default());
+
+    assert_eq!(pair.take_ops(), [OpCode::GetData]);
+}
