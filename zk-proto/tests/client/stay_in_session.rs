@@ -1,4 +1,5 @@
-//! A call with `stay_in_session` stays in the session that the client has when the call begins.
+//! A call with `stay_in_session` stays in the session that the client has when the call begins, and
+//! one with `in_session` in the session that it names.
 
 use crate::prelude::*;
 
@@ -79,4 +80,32 @@ fn a_call_that_begins_during_an_outage_succeeds_if_the_session_survives() {
 fn a_call_that_begins_without_a_session_uses_the_first_one() {
     let script = async |env| assert_results_after_outage(&env, || (), Ok(())).await;
     run_unconnected(Version::default(), |builder| builder, script);
+}
+
+#[test]
+fn a_bound_create_makes_no_parent_in_a_later_session() {
+    for kind in ["plain", "idempotent", "protected"] {
+        run(async |env| {
+            // The first create fails for its missing parent. The second is that of the parent.
+            let mut creates = 0;
+            env.set_fault_filter(move |_, request| {
+                let is_create = matches!(request.op, OpCode::Create | OpCode::Create2);
+                creates += usize::from(is_create);
+                (is_create && creates == 2).then_some(Fault::Disconnect(Lost::RequestAndSession))
+            });
+            let session = env.client.session().unwrap();
+            let create = env.client.create("/parent/node", b"").ephemeral().in_session(session).parents();
+
+            let result = match kind {
+                "plain" => create.await,
+                "idempotent" => create.idempotent().await,
+                _ => create.protected().await,
+            };
+            env.wait_for_retries().await;
+
+            assert!(env.has_lost_session());
+            assert!(matches!(result, Err(Error::SessionChanged | Error::Ended { .. })), "{kind}: {result:?}");
+            assert_eq!(env.data("/parent"), None, "{kind}");
+        });
+    }
 }
