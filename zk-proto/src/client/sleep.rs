@@ -92,7 +92,11 @@ pub(super) async fn with_timeout<F: Future>(sleep: Sleep, future: F) -> Result<F
             // own error may say why.
             Poll::Ready(Err(ended)) => match future.as_mut().poll(cx) {
                 Poll::Ready(output) => Poll::Ready(Ok(output)),
-                Poll::Pending => Poll::Ready(Err(ended)),
+                Poll::Pending => Poll::Ready(Err(match ended {
+                    // The timer has sent nothing, but `future` may have.
+                    Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
+                    error => error,
+                })),
             },
         }
     })

@@ -317,3 +317,21 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
         },
     );
 }
+
+#[test]
+fn a_limited_future_that_is_cut_short_by_a_close_may_have_written() {
+    run(async |env| {
+        let write_and_wait = async {
+            env.client.create("/a", b"").await.unwrap();
+            env.sleep_ms(5_000).await;
+        };
+        let close = async {
+            env.sleep_ms(1_000).await;
+            env.client.close().await;
+        };
+
+        let (result, ()) = zip(env.client.timeout(9 * SECOND, write_and_wait), close).await;
+
+        assert_eq!(result, Err(Error::Ended { end: End::Closed, sent: Sent::Perhaps }));
+    });
+}
