@@ -43,6 +43,50 @@ fn a_removal_that_has_timed_out_deletes_its_node_later_but_spares_a_successor() 
 }
 
 #[test]
+fn a_removal_that_has_timed_out_spares_a_successor_that_overwrote_the_node() {
+    for mode in PERSISTENT_MODES {
+        let script = async |env: TestEnv| {
+            let kept = keep(&env.client, mode).await;
+
+            env.while_disconnected(async {
+                assert!(matches!(kept.remove().await, Err(Error::TimedOut { .. })));
+                env.other_client.set_data("/node", b"theirs").await.unwrap();
+            })
+            .await;
+            env.sleep_ms(60_000).await;
+
+            assert_eq!(env.data("/node").unwrap(), "theirs", "{mode:?}");
+        };
+        run_with(|builder| builder.request_timeout(SECOND), script);
+    }
+}
+
+#[test]
+fn a_removal_that_has_timed_out_deletes_a_node_that_its_own_lost_write_has_changed() {
+    let script = async |env: TestEnv| {
+        let kept = keep(&env.client, KeptMode::Persistent).await;
+        let network = env.clone();
+        env.set_fault_filter(move |_, request| {
+            (request.op == OpCode::SetData).then(|| {
+                network.cut_network();
+                Fault::Disconnect(Lost::Reply)
+            })
+        });
+        kept.set_data("ours too");
+        env.sleep_ms(100).await;
+        env.clear_fault_filter();
+        assert_eq!(env.data("/node").unwrap(), "ours too");
+
+        assert!(matches!(kept.remove().await, Err(Error::TimedOut { .. })));
+        env.heal_network();
+        env.sleep_ms(60_000).await;
+
+        assert_eq!(env.data("/node"), None);
+    };
+    run_with(|builder| builder.request_timeout(SECOND), script);
+}
+
+#[test]
 fn a_removal_that_is_still_awaited_deletes_the_node_that_it_finds() {
     run(async |env| {
         let kept = keep(&env.client, KeptMode::Persistent).await;
