@@ -58,3 +58,26 @@ fn a_node_that_the_filter_accepts_while_its_stat_is_read_appears_with_its_data()
         assert_eq!(cache.synced().await.unwrap().get("/t/blob").unwrap().data.len(), BLOB_BYTES);
     });
 }
+
+#[test]
+fn deleted_rejected_nodes_leave_no_watches_on_servers_that_cannot_remove_them() {
+    for version in [Version::V3_4, Version::Keeper] {
+        let script = async |env: TestEnv| {
+            env.connect().await;
+            env.other_client.create("/t", b"").await.unwrap();
+            let cache = TreeCache::builder(&env.client, "/t").unwrap().accept(|path| path == "/t").start();
+            cache.synced().await.unwrap();
+            let watches = env.server().watches().len();
+
+            for _ in 0..20 {
+                let (path, _) = env.other_client.create("/t/lock-", b"").sequential().await.unwrap();
+                env.sleep_ms(200).await;
+                env.other_client.delete(&path).await.unwrap();
+            }
+            env.wait_for_retries().await;
+
+            assert_eq!(env.server().watches().len(), watches, "{version:?}");
+        };
+        run_unconnected(version, |builder| builder, script);
+    }
+}
