@@ -73,8 +73,8 @@ pub(crate) async fn serve(
         handlers.abort_all();
     }
     // The server deletes locks and other ephemeral nodes now, not when the session would expire.
-    // `close` waits up to `close_timeout` (2 s by default) for the client's background tasks, and
-    // as long again for the server.
+    // `close` waits up to 2 s for the client's background tasks, and as long again for the server,
+    // or longer while writes remain.
     client.close().await;
     outcome
 }

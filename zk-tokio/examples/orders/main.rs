@@ -4,7 +4,7 @@
 
 mod service;
 
-use std::{env, error::Error, time::Duration};
+use std::{env, error::Error};
 
 use tokio::signal;
 
@@ -18,10 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
     let mut terminate = signal::windows::ctrl_shutdown()?;
-    let client = zk_tokio::builder(&servers)?
-        .close_timeout(Duration::from_secs(2))
-        .dedicated_thread()
-        .connect_lazy();
+    let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
     let outcome = tokio::select! {
         failed = service::run(&client, port) => failed,
         _ = terminate.recv() => Ok(()),
