@@ -46,8 +46,9 @@ pub trait Wait: IntoFuture + Sized {
     ///
     /// # Panics
     ///
-    /// When this thread currently drives a client, as in a task of
-    /// [`Background`](crate::Background), because it would wait for itself.
+    /// When this crate is driving a client on this thread, as in a task of
+    /// [`Background`](crate::Background), because the thread would wait for itself. If a loop of
+    /// your own drives the client, as with a `Pump`, such a call hangs instead.
     fn wait(self) -> Self::Output {
         match block_on(self.into_future(), None) {
             Ok(output) => output,

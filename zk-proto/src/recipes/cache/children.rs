@@ -97,6 +97,9 @@ impl ChildrenCache {
     /// Like [`new`](Self::new), but caches only the children's names and `Stat`s, and does not read
     /// their data.
     ///
+    /// On a server that cannot remove watches, such as ZooKeeper 3.4, each deleted node leaves a
+    /// watch there until the connection ends. Keep the data if many nodes come and go.
+    ///
     /// # Errors
     ///
     /// Returns [`Error::Invalid`] if the path is not valid.
