@@ -8,6 +8,7 @@
 
 mod auto_traits;
 mod background;
+mod cached_lists;
 mod callers_code;
 mod codecs;
 mod created_nodes;
