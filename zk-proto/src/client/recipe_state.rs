@@ -40,6 +40,9 @@ pub(super) struct RecipeState {
     pub(super) lapses: Lapses,
     /// For the client's metrics.
     pub(super) failure_counts: FailureCounts,
+    /// The server paths of the nodes whose high sequence counter the client has warned of. Each
+    /// entry takes two billion creates, so the set needs no limit.
+    pub(super) high_counters: BTreeSet<String>,
     /// Per-client singletons, by type.
     pub(super) shared_values: SharedValues,
 }
