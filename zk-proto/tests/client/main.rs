@@ -6,6 +6,7 @@
 //! * A [`test_env`] runs clients against the in-memory server, and injects faults.
 //! * [`drive`] runs the library's own event loop, with fake DNS and sockets.
 
+mod aged_paths;
 mod auto_traits;
 mod background;
 mod cached_lists;

@@ -42,6 +42,10 @@ use crate::client::{Client, Error};
 ///
 /// Due times are stored as milliseconds since 1970. An item with a time before 1970 is due at once.
 ///
+/// At an exhausted sequence counter, only items with the same due time get the same name. Unlike
+/// the takes of a `Queue`, these do not guard against that, so such an item can be lost if there
+/// are several consumers.
+///
 /// # Compatibility
 ///
 /// The queue is compatible with Curator's `DistributedDelayQueue` without a lock path. Entries are

@@ -7,14 +7,16 @@
 //! * [`list_cache`] caches the child list of a long queue from one take to the next.
 //! * [`random`] spreads competing consumers over the first entries.
 //!
-//! Four modules support writes:
+//! Five modules support writes:
 //!
 //! * A [`receipt`] proves that a transaction was applied.
 //! * [`put_back`] undoes a cancelled take.
 //! * [`sequence`] skips sequence numbers that are in use.
+//! * A [`fence`] protects entries whose names repeat.
 //! * [`acl`] chooses the ACL of an item that is moved or put back.
 
 pub(super) mod acl;
+pub(super) mod fence;
 pub(super) mod item;
 pub(super) mod list_cache;
 pub(super) mod name_format;

@@ -20,6 +20,11 @@ impl WorkQueue {
     /// race, and try more entries at once.
     pub(super) async fn claim(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
+        if self.counts_claims() && self.store.name_format.may_repeat(name) {
+            // Between a read and the claim, a new entry could get this name, and the count would
+            // overwrite its data. No other worker removes a claimed entry, so claim first.
+            return Ok(self.delivery_for(name, Box::pin(self.claim_and_then_count(&target)).await?));
+        }
         if self.counts_claims() {
             // Only a write increments the version, so read the data for the claim to write back.
             let Some(item) = self.store.read_entry(session, name).await? else {
@@ -38,18 +43,23 @@ impl WorkQueue {
     pub(super) async fn claim_contested(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
         target.strategy = Strategy::ReadAfterWinning;
-        let claimed = match target.claim().await? {
-            ClaimOutcome::Won(claim_node, item) if self.counts_claims() => {
-                target.count_won_claim(claim_node, *item).await?
-            }
-            claimed => claimed,
-        };
+        let claimed = self.claim_and_then_count(&target).await?;
         let Some(delivery) = self.delivery_for(name, claimed) else { return Ok(None) };
         if self.exceeds_max_claims(&delivery) {
             self.move_to_dead_letters(delivery).await?;
             return Ok(None);
         }
         Ok(Some(delivery))
+    }
+
+    /// Claims `target`. If this worker wins and the queue counts claims, a second write counts it.
+    async fn claim_and_then_count(&self, target: &ClaimTarget<'_>) -> Result<ClaimOutcome, Error> {
+        match target.claim().await? {
+            ClaimOutcome::Won(claim_node, item) if self.counts_claims() => {
+                target.count_won_claim(claim_node, *item).await
+            }
+            claimed => Ok(claimed),
+        }
     }
 
     /// Prepares a claim of the entry `name`. Sends nothing.
