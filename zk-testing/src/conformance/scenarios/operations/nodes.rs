@@ -68,6 +68,7 @@ pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();
     let refused = Error::Invalid(Box::new(InvalidRequest::Version));
+    assert!(refused.to_string().ends_with("write its data back once without a version"), "{refused}");
 
     assert_eq!(client.set_data("/node", b"1").version(-1).await.unwrap_err(), refused);
     assert_eq!(client.delete("/node").version(-1).await.unwrap_err(), refused);
