@@ -177,6 +177,12 @@ impl Tree {
         self.nodes.get(path)
     }
 
+    /// Not part of the API: lets `zk` compute the digest that a server has assumed for a node.
+    #[doc(hidden)]
+    pub fn stat_mut(&mut self, path: &str) -> Option<&mut StatPersisted> {
+        self.nodes.get_mut(path).map(|node| &mut node.stat)
+    }
+
     /// Returns all nodes in the order of their paths, so a parent comes before its children.
     pub fn nodes(&self) -> impl Iterator<Item = (&Arc<str>, &Node)> {
         self.nodes.iter()

@@ -2,4 +2,5 @@
 
 mod busy_server;
 mod check;
+mod exhausted_counter;
 mod runbook;

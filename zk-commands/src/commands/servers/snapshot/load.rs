@@ -71,7 +71,7 @@ impl LoadedTree {
 
         // If the logs skip an epoch, either its leader wrote nothing or a log file is missing. Only
         // a matching digest proves that nothing is missing, so both other cases warn of such gaps.
-        let digest = match matches_digest(&replayed.tree, replayed.digest) {
+        let digest = match replayed.check_digest() {
             Some(true) => DigestCheck::Matches,
             Some(false) => {
                 replayed.print_possible_gaps();
