@@ -8,7 +8,7 @@ use core::{
 };
 use std::sync::Arc;
 
-use futures_core::Stream;
+use futures_core::{FusedStream, Stream};
 
 use super::state::{
     shared::{Readiness, SessionRef},
@@ -83,6 +83,12 @@ impl Stream for Watcher {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll_watchers(cx, Watchers::next)
+    }
+}
+
+impl FusedStream for Watcher {
+    fn is_terminated(&self) -> bool {
+        self.session_ref.shared.lock().watchers.is_terminated(self.key)
     }
 }
 

@@ -103,6 +103,5 @@ impl<T, W: Clone> Session<T, W> {
         self.liveness.handle_end();
 
         self.closing = None;
-        self.is_close_requested = false;
     }
 }

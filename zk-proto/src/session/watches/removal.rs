@@ -154,7 +154,7 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &self.phase else { return };
         // No watch is set until the server's features are known, so `unsupported` is reliable here.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
-        if can_remove && !self.is_close_requested {
+        if can_remove && !self.is_close_requested() {
             self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
                 out.text(&path);
                 out.put(&watcher_type);

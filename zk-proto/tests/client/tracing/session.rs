@@ -71,7 +71,63 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         assert!(reported.iter().any(|line| line.starts_with(in_doubt)), "{reported:?}");
         *recorder.client.lock().unwrap() = None;
         drop((client, server));
-        assert_eq!(recorder.take().last().map(String::as_str), Some("INFO session closed session=0x77"));
+        assert!(recorder.take().last().unwrap().starts_with(UNCONFIRMED_CLOSE));
+    });
+}
+
+const UNCONFIRMED_CLOSE: &str = "INFO no server confirmed the close: ";
+
+/// Runs `end` on a connected client, and asserts how the last line of the log begins.
+#[track_caller]
+fn assert_end_is_logged_as(expected: &str, end: impl AsyncFnOnce(&TestEnv)) {
+    with_recorder(Recorder::default(), |recorder| {
+        let logged = run(async |env| {
+            env.client.create("/own", b"").ephemeral().await.unwrap();
+            end(&env).await;
+            recorder.take()
+        });
+        assert!(logged.last().is_some_and(|line| line.starts_with(expected)), "{logged:?}");
+    });
+}
+
+#[test]
+fn a_close_that_a_server_has_confirmed_is_logged_as_closed() {
+    assert_end_is_logged_as("INFO session closed session=", async |env| env.client.close().await);
+    // The next server reports that the session is over.
+    assert_end_is_logged_as("INFO session closed session=", async |env| {
+        env.cut_network();
+        env.sleep_ms(1).await;
+        env.expire(&env.client);
+        let closed = env.client.close();
+        env.heal_network();
+        closed.await;
+    });
+}
+
+#[test]
+fn a_close_that_no_server_has_confirmed_is_not_logged_as_closed() {
+    assert_end_is_logged_as(UNCONFIRMED_CLOSE, async |env| {
+        env.cut_network();
+        env.client.close().await;
+    });
+    // As when `main` returns: the last client starts to close, and the runtime drops the driver.
+    assert_end_is_logged_as(UNCONFIRMED_CLOSE, async |env| {
+        drop(env.client.close());
+        env.drop_driver();
+    });
+}
+
+#[test]
+fn a_detached_session_is_not_logged_as_closed() {
+    assert_end_is_logged_as("INFO session detached: ", async |env| drop(env.client.detach()));
+}
+
+#[test]
+fn a_client_that_never_connected_logs_no_closed_session() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (_server, client) = ScriptedServer::with_builder(Builder::from_config(config()));
+        drop(client);
+        assert_eq!(recorder.take(), ["INFO client closed without a session"]);
     });
 }
 
