@@ -43,6 +43,7 @@ debug_as_display! {
 debug_as_display! {
     crate::recipes::EpochError,
     crate::recipes::NumberError,
+    crate::recipes::OutcomeError,
     crate::recipes::SemaphoreError,
     crate::recipes::CodecError,
 }

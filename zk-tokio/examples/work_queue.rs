@@ -11,7 +11,7 @@ use tokio::{sync::Mutex, task::JoinSet};
 use zk_testing::TestServer;
 use zk_tokio::{
     Client,
-    recipes::{Delivery, Put, Settled, WorkQueue},
+    recipes::{Delivery, Settled, WorkQueue},
 };
 
 pub(crate) const ITEMS: usize = 8;
@@ -28,9 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // risks a duplicate rather than a lost item.
     let queue = WorkQueue::new(&client, "/queues/orders")?.exact().put_again();
     for number in 0..ITEMS {
-        if queue.put(format!("order {number}").as_bytes()).await? != Put::Done {
-            return Err("the client could not find out whether the item was put".into());
-        }
+        queue.put(format!("order {number}").as_bytes()).await?.into_result()?;
     }
     println!("      {ITEMS} orders are waiting");
 
@@ -81,14 +79,18 @@ pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Resu
                 }
                 settled => println!("{name}  has worked on {order} for nothing: {settled:?}"),
             },
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {
+                match delivery.divert().await?.into_result() {
+                    Ok(()) => println!("{name}  has moved the invalid {order} to the dead letters"),
+                    Err(error) => println!("{name}  could not move the invalid {order}: {error}"),
+                }
+            }
             Ok(Err(error)) => {
                 println!("{name}  has failed at {order}: {error}");
                 // The order waits 2 s, then 4 s, and so on: four minutes until its eighth attempt.
                 delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;
-                // If the order is valid, this worker's host may be broken, so pause it too.
-                if error.kind() != io::ErrorKind::InvalidInput {
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
+                // This worker's host may be broken, so pause the worker too.
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
             Err(loss) => println!("{name}  was interrupted at {order}: {loss}"),
         }

@@ -16,6 +16,7 @@ mod created_nodes;
 mod created_stats;
 mod deletions;
 mod disconnecting_reads;
+mod diverted_items;
 mod drive;
 mod every_recipe;
 mod follow_ensemble;

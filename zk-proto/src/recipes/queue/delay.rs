@@ -19,11 +19,11 @@ use crate::client::{Client, Error};
 /// ```
 /// use std::time::{Duration, SystemTime};
 /// # use zk_proto::client::{Client, Error};
-/// # use zk_proto::recipes::{DelayQueue, Put};
+/// # use zk_proto::recipes::DelayQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = DelayQueue::new(&client, "/queues/reminders", SystemTime::now)?;
 /// let in_an_hour = SystemTime::now() + Duration::from_secs(3_600);
-/// assert_eq!(queue.put(in_an_hour, b"tea").await?, Put::Done);
+/// queue.put(in_an_hour, b"tea").await?.into_result()?;
 ///
 /// println!("{:?}", queue.take().await?.into_item().data()); // in an hour
 /// # Ok(())

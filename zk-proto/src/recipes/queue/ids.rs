@@ -17,10 +17,10 @@ use crate::{
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
-/// # use zk_proto::recipes::{IdQueue, Put};
+/// # use zk_proto::recipes::IdQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = IdQueue::new(&client, "/queues/orders")?;
-/// assert_eq!(queue.put("order-42", b"two of these").await?, Put::Done);
+/// queue.put("order-42", b"two of these").await?.into_result()?;
 /// assert_eq!(queue.remove("order-42").await?, 1);
 /// # Ok(())
 /// # }

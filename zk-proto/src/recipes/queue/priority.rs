@@ -16,11 +16,11 @@ use crate::client::{Client, Error};
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
-/// # use zk_proto::recipes::{PriorityQueue, Put};
+/// # use zk_proto::recipes::PriorityQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = PriorityQueue::new(&client, "/queues/repairs")?;
-/// assert_eq!(queue.put(10, b"paint").await?, Put::Done);
-/// assert_eq!(queue.put(-1, b"fire").await?, Put::Done);
+/// queue.put(10, b"paint").await?.into_result()?;
+/// queue.put(-1, b"fire").await?.into_result()?;
 /// assert_eq!(queue.take().await?.into_item().data(), "fire");
 /// # Ok(())
 /// # }

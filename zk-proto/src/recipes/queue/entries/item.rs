@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 
 use super::name_format::{Label, NameFormat};
-use crate::{Zxid, path, record::Stat, request::Version};
+use crate::{Zxid, path, recipes::OutcomeError, record::Stat, request::Version};
 
 /// An item that was read from a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +117,21 @@ pub enum Put {
     Unknown,
     /// The item was not put, because the queue is at its limit and has [`WhenFull::Refuse`].
     Full,
+}
+
+impl Put {
+    /// Returns `Ok` if the item was certainly put, and otherwise an error.
+    ///
+    /// # Errors
+    ///
+    /// [`OutcomeError::Full`] or [`OutcomeError::Unknown`].
+    pub fn into_result(self) -> Result<(), OutcomeError> {
+        match self {
+            Self::Done => Ok(()),
+            Self::Unknown => Err(OutcomeError::Unknown),
+            Self::Full => Err(OutcomeError::Full),
+        }
+    }
 }
 
 /// What a put does when the queue is at its [limit](crate::recipes::Queue::limit).

@@ -8,7 +8,6 @@
 use super::{
     Delivery, WorkQueue,
     claim::{ClaimOutcome, ClaimTarget, Strategy},
-    finish::Disposition,
 };
 use crate::{SessionId, client::Error, recipes::lock::LockGuard};
 
@@ -73,8 +72,7 @@ impl WorkQueue {
             ClaimOutcome::Won(claim_node, item) => {
                 // Hold the claim like a lock, for as long as its node exists.
                 let guard = LockGuard::for_node(claim_node, None);
-                let offer_history = self.worker.offer_history.clone();
-                Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offer_history))
+                Some(Delivery::new(self, *item, guard))
             }
             ClaimOutcome::EntryGone => {
                 self.forget_entry(name);
@@ -105,6 +103,6 @@ impl WorkQueue {
 
     pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
         // Any `Ok` outcome will do: in each case, the claim or the item is gone.
-        delivery.finish(Disposition::Move { to: &self.dead_letters().store.path }).await.map(drop)
+        delivery.divert_without_timeout().await.map(drop)
     }
 }
