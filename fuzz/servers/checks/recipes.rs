@@ -261,7 +261,7 @@ async fn call_discovery(client: &Client) -> CallResult {
 async fn call_tree_walk(client: &Client) -> CallResult {
     let mut walk = TreeWalk::new(client, "/")?;
     while let Some(node) = walk.next().await {
-        node?;
+        _ = node?;
     }
     Ok(())
 }

@@ -156,7 +156,7 @@ fn a_walk_times_out_only_when_replies_stop() {
         // At this rate, a read can wait behind the others for longer than the timeout of 1 s. That
         // must not fail the walk while replies keep arriving. 200 is an arbitrary point mid-walk.
         for _ in 0..200 {
-            walk.next().await.unwrap().unwrap();
+            walk.next().await.unwrap().unwrap().node.unwrap();
         }
 
         env.cut_network();

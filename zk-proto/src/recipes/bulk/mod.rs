@@ -103,6 +103,7 @@ type BatchFuture<'a> = Pin<Box<dyn Future<Output = Vec<Written<'a>>> + Send + 'a
 
 /// An operation of [`BulkWrites`], and its result.
 #[derive(Clone, Debug)]
+#[must_use = "the operation may have failed"]
 #[non_exhaustive]
 pub struct Written<'a> {
     /// The operation.

@@ -28,7 +28,8 @@ pub enum Leadership {
     /// The server refuses the candidate's node, for example with
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth). The candidate retries with back-off.
     Refused(Error),
-    /// The client has ended. This state is final.
+    /// The client has ended, or the candidate was [withdrawn](super::Candidate::withdraw). This
+    /// state is final.
     Over,
 }
 
@@ -66,7 +67,8 @@ pub enum LeadershipLoss {
     /// [restored from a backup](crate::recipes::Loss::Removed).
     #[error("the node was deleted, or the servers were restored")]
     Removed,
-    /// The candidate has [given up](super::Candidate::relinquish) the term.
+    /// The candidate has [given up](super::Candidate::relinquish) the term, or was
+    /// [withdrawn](super::Candidate::withdraw).
     #[error("the candidate has given up the term")]
     GivenUp,
 }

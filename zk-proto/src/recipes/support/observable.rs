@@ -142,7 +142,7 @@ impl<T> Observable<T> {
     }
 
     /// Ends the status. Only the first call wakes the readers.
-    fn end(&self) {
+    pub(crate) fn end(&self) {
         self.update_slot(|slot| {
             (slot.end)(&mut slot.value);
             let is_first_call = !slot.has_ended;

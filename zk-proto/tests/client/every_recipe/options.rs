@@ -236,7 +236,7 @@ options! {
         |walk| {
             create_tree(&client).await?;
             while let Some(node) = walk.next().await {
-                node?;
+                _ = node?;
             }
             walk
         };

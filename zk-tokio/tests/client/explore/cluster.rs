@@ -28,7 +28,7 @@ async fn my_service(client: Client) -> Result<(), Error> {
                 _ = client.create("/batches/b", b"").sequential().parents().await;
             }
         };
-        candidate.lead::<(), _>(work).await?;
+        _ = candidate.lead::<(), _>(work).await?;
     }
 }
 

@@ -90,7 +90,7 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
 
     // The client still works after a walk is dropped halfway.
     let mut dropped = walk();
-    with_timeout(dropped.next()).await.unwrap().unwrap();
+    with_timeout(dropped.next()).await.unwrap().unwrap().node.unwrap();
     drop(dropped);
     assert!(client.exists("/tree").await.unwrap().is_some());
 }

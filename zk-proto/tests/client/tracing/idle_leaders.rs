@@ -1,0 +1,88 @@
+//! The warning about a candidate that leads although its `lead` loop has ended.
+
+use std::future::pending;
+
+use super::{Recorder, SESSION_MILLIS, record_recipes};
+use crate::prelude::*;
+
+fn warnings(recorder: &Recorder) -> Vec<String> {
+    recorder.take_matching("leads outside")
+}
+
+async fn lead_once(candidate: &Candidate) {
+    assert_eq!(candidate.lead(async |_| ()).await, Ok(LeadOutcome::Done(())));
+}
+
+#[test]
+fn a_candidate_that_leads_outside_lead_for_a_session_timeout_warns_once() {
+    record_recipes(async |env, recorder| {
+        let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
+        lead_once(&candidate).await;
+        let term = candidate.gained().await.unwrap();
+
+        env.sleep_ms(SESSION_MILLIS - 1).await;
+        assert_eq!(warnings(recorder), [""; 0]);
+        env.sleep_ms(2).await;
+        let advice = "call `lead` again, or `withdraw`";
+        let path = term.path();
+        assert_eq!(
+            warnings(recorder),
+            [format!(
+                "WARN candidate leads outside `lead`, and keeps the others waiting; {advice} path=\"/app{path}\""
+            )]
+        );
+
+        // The cause lasts through the next term too.
+        env.sleep_ms(3 * SESSION_MILLIS).await;
+        env.expire(&env.client);
+        env.sleep_ms(3 * SESSION_MILLIS).await;
+        assert!(candidate.is_leading());
+        assert_eq!(warnings(recorder), [""; 0]);
+
+        // Another loop that ends is a new cause.
+        lead_once(&candidate).await;
+        env.sleep_ms(2 * SESSION_MILLIS).await;
+        assert_eq!(warnings(recorder).len(), 1);
+    });
+}
+
+#[test]
+fn a_candidate_whose_lead_was_cancelled_while_it_waited_warns_after_it_wins() {
+    record_recipes(async |env, recorder| {
+        let rival = LeaderLatch::new(&env.other_client, "/app/a").unwrap().campaign();
+        rival.gained().await.unwrap();
+        let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
+        assert!(poll_once(candidate.lead(async |_| ())).await.is_none());
+        env.sleep_ms(3 * SESSION_MILLIS).await;
+        assert_eq!(warnings(recorder), [""; 0]);
+
+        drop(rival);
+        env.sleep_ms(2 * SESSION_MILLIS).await;
+
+        assert_eq!(warnings(recorder).len(), 1);
+    });
+}
+
+#[test]
+fn candidates_that_are_used_correctly_do_not_warn() {
+    record_recipes(async |env, recorder| {
+        let campaign = |path| LeaderLatch::new(&env.client, path).unwrap().campaign();
+        let without_lead = campaign("/without-lead");
+        let withdrawn = campaign("/withdrawn");
+        lead_once(&withdrawn).await;
+        withdrawn.gained().await.unwrap();
+        withdrawn.withdraw();
+        let with_long_job = campaign("/long-job");
+        let mut long_job = Box::pin(with_long_job.lead(|_| pending::<()>()));
+        assert!(poll_once(&mut long_job).await.is_none());
+
+        let with_pauses = campaign("/pauses");
+        for _ in 0..6 {
+            lead_once(&with_pauses).await;
+            env.sleep_ms(SESSION_MILLIS - 1_000).await;
+        }
+
+        assert!(without_lead.is_leading() && with_long_job.is_leading());
+        assert_eq!(warnings(recorder), [""; 0]);
+    });
+}
