@@ -11,7 +11,7 @@ use zk_proto::{
     AuthInfo, ConnectString, Server, Servers, SessionId, Zxid,
     acl::Perms,
     recipes::{
-        Count, Gzip, Json, Raw, Utf8, ValueCodec,
+        Count, FencingToken, Gzip, Json, Raw, Utf8, ValueCodec,
         discovery::{ServiceInstance, ServiceType, UriPart, UriSpec},
     },
     record::{Acl, ClientInfo, Id, Stat},
@@ -31,7 +31,10 @@ pub fn check(data: &[u8]) {
     let Some((&choice, text)) = data.split_first() else { return };
     match choice % 4 {
         0 => check_instance(text),
-        1 => check_template(text),
+        1 => {
+            check_template(text);
+            check_token(text);
+        }
         2 => check_json_and_codecs(text),
         _ => check_pem(text),
     }
@@ -47,6 +50,12 @@ fn check_instance(text: &[u8]) {
             instance.uri(|_| None);
         }
         Err(error) => assert!(!error.to_string().is_empty()),
+    }
+}
+
+fn check_token(text: &[u8]) {
+    if let Ok(Ok(token)) = str::from_utf8(text).map(str::parse::<FencingToken>) {
+        assert_eq!(token.to_string().parse(), Ok(token));
     }
 }
 

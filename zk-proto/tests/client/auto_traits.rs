@@ -51,6 +51,7 @@ fn recipes_and_guards_are_send_and_sync() {
     assert_send_sync::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
     assert_send_sync::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
     assert_send_sync::<WriteBatcher>();
+    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, OutcomeError)>();
 }
 
 /// Has the bounds of `tokio::spawn`.
@@ -118,8 +119,8 @@ methods! { |text|
     LeaderObserver: participants();
     Observation: changed(&any());
 
-    Kept: changed(&any()), established(), remove();
-    Membership: changed(&any()), joined(), leave();
+    Kept: changed(&any()), established(), remove(), withdraw();
+    Membership: changed(&any()), joined(), leave(), withdraw();
     Members: synced(), changed(&any());
     GroupEvents: next();
     Share: next(), changed(&any()), leave();
@@ -128,7 +129,7 @@ methods! { |text|
     ServiceDirectory: synced(), changed(&any());
     ServiceEvents: next();
     ServiceProvider: synced();
-    ServiceRegistration: changed(&any()), registered(), unregister();
+    ServiceRegistration: changed(&any()), registered(), unregister(), withdraw();
 
     Queue: put(text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
     PriorityQueue: put(1, text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
@@ -136,7 +137,8 @@ methods! { |text|
     IdQueue: put(&text, text.as_bytes()), remove(&text), take(), take_timeout(any()), try_take(), len(), is_empty();
     WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
         take_timeout(any()), try_take(), len(), is_empty();
-    Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail();
+    Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail(),
+        divert();
 
     NodeCache: changed(&any()), when(|view| view.data().filter(|data| **data == text).cloned());
     ChildrenCache: synced(), changed(&any()), settled(any());

@@ -16,6 +16,7 @@ mod secrets;
 mod slow_loops;
 mod storage;
 mod tls;
+mod tower_balance;
 mod virtual_server;
 
 #[cfg(not(feature = "foreign"))]

@@ -1,6 +1,10 @@
 //! A cache of the children of a node.
 
-use core::time::Duration;
+use core::{
+    fmt,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 use std::sync::Arc;
 
 use super::{
@@ -14,7 +18,7 @@ use crate::{
     Zxid,
     client::{Client, Error},
     path,
-    recipes::support::cleanup::child,
+    recipes::support::{cleanup::child, wakers::Wait},
 };
 
 /// A local copy of a node's children (their names, data and `Stat`s), kept up to date.
@@ -73,7 +77,7 @@ use crate::{
 /// A transaction sends each cache up to one event for each node that it changes, which [delays the
 /// server's other clients](super::TreeCache#what-it-costs).
 #[must_use = "dropping it ends the watch on the children"]
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ChildrenCache(Arc<Handle>);
 
 /// An immutable snapshot of a [`ChildrenCache`]. Cheap to clone.
@@ -158,6 +162,27 @@ impl ChildrenCache {
         Ok(self.view(self.0.shared.wait_for_newer(&known.view, &self.0.client).await?))
     }
 
+    /// Returns the waker registration for [`poll_changed`](Self::poll_changed).
+    pub(in crate::recipes) fn wait(&self) -> Wait {
+        self.0.shared.wait()
+    }
+
+    /// As [`changed`](Self::changed), for a stream. Returns `None` when the client has ended.
+    pub(in crate::recipes) fn poll_changed(
+        &self,
+        known: &ChildrenView,
+        wait: &mut Wait,
+        cx: &Context<'_>,
+    ) -> Poll<Option<ChildrenView>> {
+        let newer = ready!(self.0.shared.poll_wait_for_or_end(wait, cx, |state| state.view_if_newer(&known.view)));
+        Poll::Ready(newer.map(|view| self.view(view)))
+    }
+
+    /// Formats a handle that is built on this cache for `Debug`, with the cache's path and status.
+    pub(in crate::recipes) fn fmt_handle(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.shared.fmt_handle(name, f)
+    }
+
     /// Waits until no child has been created or deleted for the duration `quiet`, and returns the
     /// view.
     ///
@@ -211,6 +236,12 @@ impl ChildrenCache {
 
     fn view(&self, view: Arc<CacheView>) -> ChildrenView {
         ChildrenView { parent: self.0.root.clone(), view }
+    }
+}
+
+impl fmt::Debug for ChildrenCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.fmt_handle("ChildrenCache", f)
     }
 }
 

@@ -5,8 +5,10 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     ops::{Bound, Deref},
     sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
 };
 
 use super::{InstanceError, ServiceInstance, down::Identity};
@@ -15,13 +17,13 @@ use crate::{
     client::{Client, Error},
     recipes::{
         cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-        support::revision::Revision,
+        support::{revision::Revision, wakers::Wait},
     },
 };
 
 /// A local copy of a service's instances, kept up to date until the last clone is dropped. Cheap to
 /// clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ServiceDirectory {
     client: Client,
     cache: ChildrenCache,
@@ -105,6 +107,10 @@ impl ServiceDirectory {
         &self.client
     }
 
+    pub(super) fn cache(&self) -> &ChildrenCache {
+        &self.cache
+    }
+
     /// Returns the current view.
     pub fn snapshot(&self) -> ServiceView {
         self.view(self.cache.snapshot())
@@ -134,6 +140,17 @@ impl ServiceDirectory {
         Ok(self.view(self.cache.changed(&known.children).await?))
     }
 
+    /// As [`changed`](Self::changed), for a stream. Returns `None` when the client has ended.
+    pub(super) fn poll_changed(
+        &self,
+        known: &ServiceView,
+        wait: &mut Wait,
+        cx: &Context<'_>,
+    ) -> Poll<Option<ServiceView>> {
+        let children = ready!(self.cache.poll_changed(&known.children, wait, cx));
+        Poll::Ready(children.map(|children| self.view(children)))
+    }
+
     /// Returns the names of all nodes that may differ between two views. Returns `None` if the
     /// cache no longer remembers all changes between them.
     pub(super) fn changes(&self, from: &ServiceView, to: &ServiceView) -> Option<Vec<Arc<str>>> {
@@ -144,6 +161,12 @@ impl ServiceDirectory {
         let nodes =
             self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::decode(name, node, known)));
         ServiceView { nodes, unreadable: Arc::default(), children }
+    }
+}
+
+impl fmt::Debug for ServiceDirectory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.cache.fmt_handle("ServiceDirectory", f)
     }
 }
 

@@ -2,44 +2,67 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    fmt,
+    future::poll_fn,
+    pin::Pin,
     sync::Arc,
+    task::{Context, Poll, ready},
 };
 
+use futures_core::{FusedStream, Stream};
+
 use super::{DiscoveredInstance, ServiceDirectory, ServiceView};
+use crate::recipes::support::wakers::Wait;
 
 impl ServiceDirectory {
     /// Returns the events from now on, beginning with the current instances.
     ///
-    /// Use them to feed another load balancer. For example, tower's `Balance::new` takes the stream
-    /// that this function returns, with `Change` from `tower::discover`:
+    /// Use them to feed another load balancer. This function builds tower's `Balance`. It needs the
+    /// crate `futures-util`, and tower's feature `balance`:
     ///
-    /// ```
-    /// use std::convert::Infallible;
+    // A test in `zk-tests` compiles and runs this example.
+    /// ```ignore
+    /// use std::{convert::Infallible, future::ready};
     ///
-    /// use futures_util::{Stream, stream};
-    /// # use zk_proto::recipes::discovery::{ServiceEvent, ServiceEvents, ServiceInstance};
-    /// # enum Change<K, S> { Insert(K, S), Remove(K) }
+    /// use futures_util::{Stream, StreamExt};
+    /// use tower::{
+    ///     Service,
+    ///     balance::p2c::Balance,
+    ///     discover::Change,
+    ///     load::{CompleteOnResponse, PendingRequests},
+    /// };
+    /// use zk_tokio::recipes::discovery::{ServiceDirectory, ServiceEvent, ServiceInstance};
     ///
-    /// fn discover<S>(
-    ///     events: ServiceEvents,
-    ///     connect: fn(&ServiceInstance) -> S,
-    /// ) -> impl Stream<Item = Result<Change<String, S>, Infallible>> + Unpin {
-    ///     Box::pin(stream::unfold(events, move |mut events| async move {
-    ///         let change = loop {
-    ///             match events.next().await? {
-    ///                 ServiceEvent::Added(found) | ServiceEvent::Changed(found) if found.enabled => {
-    ///                     break Change::Insert(found.node.clone(), connect(&found));
-    ///                 }
-    ///                 ServiceEvent::Changed(found) | ServiceEvent::Removed(found) => {
-    ///                     break Change::Remove(found.node.clone());
-    ///                 }
-    ///                 _ => {}
+    /// type Changes<S> = Result<Change<String, PendingRequests<S>>, Infallible>;
+    ///
+    /// /// `connect` returns the service for one instance. It can capture a shared HTTP client.
+    /// fn balancer<S, Request, F>(
+    ///     directory: &ServiceDirectory,
+    ///     mut connect: F,
+    /// ) -> Balance<impl Stream<Item = Changes<S>> + Unpin + use<S, Request, F>, Request>
+    /// where
+    ///     S: Service<Request, Error: Into<tower::BoxError>>,
+    ///     F: FnMut(&ServiceInstance) -> S,
+    /// {
+    ///     Balance::new(directory.events().filter_map(move |event| {
+    ///         ready(match event {
+    ///             ServiceEvent::Added(found) | ServiceEvent::Changed(found) if found.enabled => {
+    ///                 // `Balance` needs the load of each service.
+    ///                 let service = PendingRequests::new(connect(&found), CompleteOnResponse::default());
+    ///                 Some(Ok(Change::Insert(found.node.clone(), service)))
     ///             }
-    ///         };
-    ///         Some((Ok(change), events))
+    ///             ServiceEvent::Changed(found) | ServiceEvent::Removed(found) => {
+    ///                 let node = found.node.clone();
+    ///                 Some(Ok(Change::Remove(node)))
+    ///             }
+    ///             _ => None,
+    ///         })
     ///     }))
     /// }
     /// ```
+    ///
+    /// The balancer keeps its last instances during an outage, and after the client has ended. While
+    /// it has no instance, it is not ready, so set a time limit on the wait for it.
     ///
     /// Like a view, the events include disabled instances. Spring Cloud disables an instance by the
     /// `instance_status` in its payload, not by `enabled`.
@@ -47,7 +70,14 @@ impl ServiceDirectory {
     /// The events report no errors. Await [`synced`](Self::synced) first, which fails if the client
     /// may not read the service.
     pub fn events(&self) -> ServiceEvents {
-        ServiceEvents { directory: self.clone(), previous: None, is_synced: false, pending: VecDeque::new() }
+        ServiceEvents {
+            directory: self.clone(),
+            previous: None,
+            is_synced: false,
+            pending: VecDeque::new(),
+            wait: self.cache().wait(),
+            is_terminated: false,
+        }
     }
 }
 
@@ -82,7 +112,9 @@ pub enum ServiceEvent {
 /// that are reported together, [`Removed`](ServiceEvent::Removed) comes last, so that a balancer has
 /// the new instances before it loses those that have unregistered. After a reconnect or an expiry,
 /// only real changes are reported.
-#[derive(Debug)]
+///
+/// This is a fused `Stream`: it ends with the client, and then keeps returning `None`.
+#[must_use = "streams do nothing unless polled"]
 pub struct ServiceEvents {
     directory: ServiceDirectory,
     /// The last view that was turned into events.
@@ -90,23 +122,20 @@ pub struct ServiceEvents {
     /// Whether the last status event was `Synced`.
     is_synced: bool,
     pending: VecDeque<ServiceEvent>,
+    wait: Wait,
+    is_terminated: bool,
 }
 
 impl ServiceEvents {
     /// Waits for the next event. `None` when the client has ended. This method is cancel safe.
     pub async fn next(&mut self) -> Option<ServiceEvent> {
-        loop {
-            if let Some(event) = self.pending.pop_front() {
-                return Some(event);
-            }
-            let after = match &self.previous {
-                None => self.directory.snapshot(),
-                Some(previous) => self.directory.changed(previous).await.ok()?,
-            };
-            self.queue_instance_events(&after);
-            self.queue_status_event(&after);
-            self.previous = Some(after);
-        }
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    fn queue_events(&mut self, after: ServiceView) {
+        self.queue_instance_events(&after);
+        self.queue_status_event(&after);
+        self.previous = Some(after);
     }
 
     fn queue_instance_events(&mut self, after: &ServiceView) {
@@ -138,5 +167,39 @@ impl ServiceEvents {
             self.is_synced = is_synced;
             self.pending.push_back(if is_synced { ServiceEvent::Synced } else { ServiceEvent::Stale });
         }
+    }
+}
+
+impl fmt::Debug for ServiceEvents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.directory.cache().fmt_handle("ServiceEvents", f)
+    }
+}
+
+impl Stream for ServiceEvents {
+    type Item = ServiceEvent;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ServiceEvent>> {
+        let this = self.get_mut();
+        while !this.is_terminated {
+            if let Some(event) = this.pending.pop_front() {
+                return Poll::Ready(Some(event));
+            }
+            let after = match &this.previous {
+                None => Some(this.directory.snapshot()),
+                Some(previous) => ready!(this.directory.poll_changed(previous, &mut this.wait, cx)),
+            };
+            match after {
+                Some(after) => this.queue_events(after),
+                None => this.is_terminated = true,
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl FusedStream for ServiceEvents {
+    fn is_terminated(&self) -> bool {
+        self.is_terminated
     }
 }

@@ -1,6 +1,9 @@
 //! Keeps a service instance registered, as JSON in a node such as `/services/search/search-17`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    fmt,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
 
 use bytes::Bytes;
 
@@ -17,7 +20,6 @@ use crate::{
 /// Keeps an instance registered until it is [unregistered](Self::unregister) or this is dropped.
 /// Dropping it unregisters the instance in the background, unless its type is [static or
 /// permanent](ServiceType).
-#[derive(Debug)]
 #[must_use = "dropping it unregisters the instance"]
 pub struct ServiceRegistration {
     desired: Mutex<DesiredInstance>,
@@ -27,7 +29,6 @@ pub struct ServiceRegistration {
 }
 
 /// The instance that should be registered.
-#[derive(Debug)]
 struct DesiredInstance {
     instance: ServiceInstance,
     /// The JSON that the instance was read from or written as.
@@ -143,5 +144,21 @@ impl ServiceRegistration {
     /// As [`Kept::remove`]. After a timeout, the client still deletes the node in the background.
     pub async fn unregister(self) -> Result<(), Error> {
         self.node.remove().await
+    }
+
+    /// As [`unregister`](Self::unregister), for a registration that several tasks share. The
+    /// instance is never registered again through this handle: see [`Kept::withdraw`].
+    ///
+    /// # Errors
+    ///
+    /// As [`unregister`](Self::unregister).
+    pub async fn withdraw(&self) -> Result<(), Error> {
+        self.node.withdraw().await
+    }
+}
+
+impl fmt::Debug for ServiceRegistration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceRegistration").field("node", &self.node).finish_non_exhaustive()
     }
 }

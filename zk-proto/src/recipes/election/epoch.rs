@@ -40,6 +40,17 @@ pub enum EpochError {
     },
 }
 
+impl EpochError {
+    /// Returns whether a retry can succeed without any change by the program or an operator: see
+    /// [`Error::is_transient`].
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_transient(),
+            Self::Foreign { .. } | Self::Exhausted { .. } => false,
+        }
+    }
+}
+
 /// The data of the epoch node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct EpochRecord {

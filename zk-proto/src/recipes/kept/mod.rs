@@ -15,7 +15,7 @@ mod removal;
 mod status;
 mod steps;
 
-use core::time::Duration;
+use core::{fmt, time::Duration};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -108,7 +108,7 @@ const TOUCH: &str = "touch";
 ///
 /// As in Curator's `PersistentNode`, the node is at the given path. A protected node is named
 /// `_c_<uuid>-name`. The name of a sequential node ends with ten digits.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use = "nothing is kept before `keep`"]
 pub struct KeptNode {
     client: Client,
@@ -312,6 +312,12 @@ impl KeptNode {
             spec.pending_name = Some(name);
         }
         Kept::new(client, spec, data)
+    }
+}
+
+impl fmt::Debug for KeptNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeptNode").field("path", &self.spec.path).field("mode", &self.spec.mode).finish_non_exhaustive()
     }
 }
 

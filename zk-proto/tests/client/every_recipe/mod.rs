@@ -17,6 +17,7 @@ mod assertions;
 mod constructors;
 pub(crate) mod coordination;
 pub(crate) mod data;
+mod debug_output;
 mod ends;
 mod fault_injection;
 mod faults;
