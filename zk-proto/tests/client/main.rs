@@ -33,6 +33,7 @@ mod moved_sessions;
 mod network;
 mod node_prefix;
 mod outages;
+mod outcomes;
 mod prelude;
 mod receipts;
 mod recipes;

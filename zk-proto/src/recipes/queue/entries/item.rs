@@ -1,5 +1,7 @@
 //! The items of queues, the results of puts and takes, and Curator's format for item data.
 
+use core::fmt;
+
 use bytes::{Buf, Bytes};
 
 use super::name_format::{Label, NameFormat};
@@ -130,6 +132,15 @@ impl Put {
             Self::Done => Ok(()),
             Self::Unknown => Err(OutcomeError::Unknown),
             Self::Full => Err(OutcomeError::Full),
+        }
+    }
+}
+
+impl fmt::Display for Put {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.into_result() {
+            Ok(()) => f.write_str("done"),
+            Err(error) => error.fmt(f),
         }
     }
 }

@@ -1,0 +1,92 @@
+//! `into_result` and `Display` of the recipes' outcomes, and `is_transient` of their errors.
+
+use zk_proto::recipes::discovery::InstanceError;
+
+use crate::prelude::*;
+
+#[test]
+fn a_write_during_an_outage_fails_through_into_result() {
+    run_with(
+        |builder| builder.request_timeout(SECOND),
+        async |env| {
+            let value = SharedValue::new(&env.client, "/value", Count).unwrap();
+            let number = AtomicNumber::new(&env.client, "/number").unwrap();
+            let save = async || -> Result<(), Error> {
+                value.set(&1).await?.into_result()?;
+                Ok(())
+            };
+            let count = async || -> Result<i64, Box<dyn std::error::Error + Send + Sync>> {
+                Ok(number.add(1).await?.into_result()?.after)
+            };
+            assert_eq!(save().await, Ok(()));
+            assert_eq!(count().await.unwrap(), 1);
+
+            env.cut_network();
+            env.sleep_ms(10).await;
+
+            let gave_up = OutcomeError::NotApplied(Reason::GaveUp);
+            assert_eq!(save().await, Err(Error::Outcome(gave_up)));
+            assert_eq!(count().await.unwrap_err().downcast_ref(), Some(&gave_up));
+        },
+    );
+}
+
+#[test]
+fn a_put_into_a_full_queue_fails_through_into_result() {
+    run(async |env| {
+        let queue = Queue::new(&env.client, "/a").unwrap().limit(1, WhenFull::Refuse);
+
+        assert_eq!(queue.put(b"first").await.unwrap().into_result(), Ok(()));
+        assert_eq!(queue.put(b"second").await.unwrap().into_result(), Err(OutcomeError::Full));
+    });
+}
+
+#[test]
+fn each_failed_outcome_says_whether_it_was_applied_and_whether_a_retry_can_help() {
+    let of_write = |outcome: Outcome<()>| (outcome.to_string(), outcome.into_result());
+    let of_put = |put: Put| (put.to_string(), put.into_result());
+    let of_ack = |settled: Settled| (settled.to_string(), settled.into_result());
+    let (declined, gave_up) = (Reason::Declined, Reason::GaveUp);
+    for ((message, result), expected, is_transient) in [
+        (of_write(Outcome::NotApplied(declined)), OutcomeError::NotApplied(declined), false),
+        (of_write(Outcome::NotApplied(gave_up)), OutcomeError::NotApplied(gave_up), true),
+        (of_write(Outcome::Unknown), OutcomeError::Unknown, true),
+        (of_put(Put::Full), OutcomeError::Full, true),
+        (of_put(Put::Unknown), OutcomeError::Unknown, true),
+        (of_ack(Settled::ClaimLost), OutcomeError::ClaimLost, false),
+        (of_ack(Settled::Gone), OutcomeError::Gone, false),
+        (of_ack(Settled::Unknown), OutcomeError::Unknown, true),
+    ] {
+        assert_eq!(result, Err(expected));
+        let is_unknown = expected == OutcomeError::Unknown;
+        assert!(message.starts_with(if is_unknown { "outcome unknown: " } else { "not applied: " }), "{message}");
+        assert_eq!(format!("{expected:?}"), message);
+        let error = Error::from(expected);
+        assert_eq!(error.to_string(), message);
+        assert_eq!(error.is_certainly_not_applied(), !is_unknown, "{message}");
+        assert_eq!(error.is_transient(), is_transient, "{message}");
+    }
+}
+
+#[test]
+fn a_successful_outcome_is_ok_and_prints_no_value() {
+    assert_eq!(Outcome::Applied("secret").into_result(), Ok("secret"));
+    assert_eq!(Outcome::Applied("secret").to_string(), "applied");
+    assert_eq!((Put::Done.into_result(), Put::Done.to_string()), (Ok(()), "done".into()));
+    assert_eq!((Settled::Done.into_result(), Settled::Done.to_string()), (Ok(()), "done".into()));
+}
+
+#[test]
+fn the_errors_of_recipes_are_transient_only_if_a_retry_can_help() {
+    for (error, expected) in [(Error::TimedOut { sent: Sent::No }, true), (Error::Server(ErrorCode::NoAuth), false)] {
+        assert_eq!(NumberError::Client(error.clone()).is_transient(), expected);
+        assert_eq!(SemaphoreError::Client(error.clone()).is_transient(), expected);
+        assert_eq!(EpochError::Client(error.clone()).is_transient(), expected);
+        assert_eq!(InstanceError::Refused(error).is_transient(), expected);
+    }
+    assert!(NumberError::GaveUp.is_transient());
+    assert!(!NumberError::Overflow.is_transient());
+    assert!(!SemaphoreError::TooMany { wanted: 2, max: 1 }.is_transient());
+    assert!(!EpochError::Foreign { path: "/epoch".into() }.is_transient());
+    assert!(!InstanceError::Empty.is_transient());
+}
