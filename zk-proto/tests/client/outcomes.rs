@@ -77,6 +77,25 @@ fn a_successful_outcome_is_ok_and_prints_no_value() {
 }
 
 #[test]
+#[expect(deprecated, reason = "a program for a release in which outcomes had no `Display`")]
+fn a_call_of_fmt_with_both_traits_in_scope_still_means_debug() {
+    use std::fmt::{Debug, Display, Formatter, Result};
+
+    struct Report(Outcome<u8>, Put, Settled);
+
+    impl Display for Report {
+        fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+            self.0.fmt(f)?;
+            self.1.fmt(f)?;
+            self.2.fmt(f)?;
+            ().fmt(f)
+        }
+    }
+
+    assert_eq!(Report(Outcome::Applied(7), Put::Full, Settled::Gone).to_string(), "Applied(7)FullGone()");
+}
+
+#[test]
 fn the_errors_of_recipes_are_transient_only_if_a_retry_can_help() {
     for (error, expected) in [(Error::TimedOut { sent: Sent::No }, true), (Error::Server(ErrorCode::NoAuth), false)] {
         assert_eq!(NumberError::Client(error.clone()).is_transient(), expected);
