@@ -7,7 +7,7 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 use serde::Deserialize;
 #[cfg(feature = "tls")]
 use zk_proto::tls::{
-    Tls, TlsBuilder, default_provider,
+    Tls, TlsBuilder, TlsError, default_provider,
     rustls::{SupportedCipherSuite, crypto::CryptoProvider},
 };
 
@@ -211,11 +211,30 @@ impl TlsSettings {
         if self.versions.is_some() || self.cipher_suites.is_some() {
             builder = builder.provider(restricted_provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
         }
-        let tls = builder.build().map_err(tls_error)?;
+        let tls = builder.build().map_err(|error| self.explain(&error))?;
         match &self.name {
             Some(name) => tls.server_name(name).map(Some).map_err(tls_error),
             None => Ok(Some(tls)),
         }
+    }
+
+    /// Converts an error, and adds a hint if a refused password was meant as a variable.
+    fn explain(&self, error: &TlsError) -> SettingsError {
+        let TlsError::WrongPassword { place } = error else { return tls_error(error) };
+        let passwords = [
+            (&self.trust_store, &self.trust_store_password),
+            (&self.key_store, &self.key_store_password),
+            (&self.key_store, &self.key_password),
+            (&self.key, &self.key_password),
+        ];
+        let is_variable = passwords.into_iter().any(|pair| match pair {
+            (Some(file), Some(Password::Text(text))) => {
+                place.contains(&*file.to_string_lossy()) && text.starts_with("${") && text.ends_with('}')
+            }
+            _ => false,
+        });
+        let hint = if is_variable { ": it has the form ${NAME}, but variables are not expanded" } else { "" };
+        tls_error(format_args!("{error}{hint}"))
     }
 
     fn check_consistent(&self) -> Result<(), SettingsError> {

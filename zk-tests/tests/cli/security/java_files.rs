@@ -94,8 +94,12 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
         for name in [name, &format!("{name}_FILE")] {
             let refused = run_with_env(&zk, line, &[(name, "hunter3")]);
             assert!(!refused.stderr.contains("hunter3"), "{refused}");
+            assert!(!refused.stderr.contains("not expanded"), "{refused}");
             refused.fails(exit::USAGE, &["zk: TLS: ", "password"]);
         }
+        let unexpanded = run_with_env(&zk, line, &[(name, "${hunter3}")]);
+        assert!(!unexpanded.stderr.contains("hunter3"), "{unexpanded}");
+        unexpanded.fails(exit::USAGE, &["wrong password", "variables are not expanded"]);
     }
     // The files `a` and `b` do not exist, so the command can succeed only if `--tls-key-store`
     // overrides `ZK_TLS_CERT` and `ZK_TLS_KEY`.
