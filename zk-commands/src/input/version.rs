@@ -1,4 +1,6 @@
 //! The option `--version` of conditional writes.
+//!
+//! A version wraps around after 2^31 writes, so each such option allows negative numbers.
 
 use zk_proto::{client::Error, request::InvalidRequest};
 
