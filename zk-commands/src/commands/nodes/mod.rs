@@ -9,4 +9,5 @@ pub(crate) mod multi;
 pub(crate) mod read;
 pub(crate) mod remove;
 pub(crate) mod set;
+mod stray_paths;
 pub(crate) mod x509;

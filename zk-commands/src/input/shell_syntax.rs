@@ -1,0 +1,42 @@
+//! Recognizes the syntax of sh in a line of `zk shell` or `zk multi`.
+//!
+//! These lines have no operators or redirections. So `rm -r /app/tmp; ls /app` names the nodes
+//! `/app/tmp;`, `ls` and `/app`, and `set /db <new.json` has the data `<new.json`. Real names and
+//! data contain the same characters, so a refusal mostly needs more than the text: a file that
+//! exists, or a node that does not. A quoted word is never taken for syntax.
+
+use std::{ffi::OsStr, path::Path};
+
+use crate::failure::Failure;
+
+/// The characters with which sh ends a command, and the one with which it joins two words.
+const OPERATORS: [char; 4] = [';', '&', '|', '\\'];
+
+/// Returns the unquoted words of `line` that end in an operator, alone or followed by a command's
+/// name: `/a;`, `&&` and `/a;ls`, but not `host;version=3`.
+pub(crate) fn words_with_operator(line: &str, is_command: impl Fn(&str) -> bool) -> Vec<&str> {
+    let has_operator =
+        |word: &&str| word.rsplit_once(OPERATORS).is_some_and(|(_, rest)| rest.is_empty() || is_command(rest));
+    unquoted_words(line).filter(has_operator).collect()
+}
+
+/// Fails if the node data in `line` is unquoted, and is `<` and an existing file, or begins a
+/// here-document such as `<<EOF`. Data such as `<a/>`, `<=5` and `<<a>>` passes.
+pub(crate) fn refuse_redirection(line: &str, data: &OsStr) -> Result<(), Failure> {
+    let Some(target) = data.to_str().and_then(|data| data.strip_prefix('<')) else { return Ok(()) };
+    let is_here_document = target.strip_prefix('<').is_some_and(|text| !text.is_empty() && !text.contains('>'));
+    if (is_here_document || Path::new(target).is_file()) && unquoted_words(line).any(|word| word == data) {
+        // The data may be a secret, so the message does not quote it.
+        return Err(Failure::usage(
+            "< and << redirect nothing here: \"set\" and \"create\" read a file with -f FILE, except in \"multi\"; \
+             if this text is the data, put it into quotes",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the words of a line, for comparing them with a parsed argument. A quoted word keeps its
+/// quotes here, so it never equals the argument that it stands for.
+fn unquoted_words(line: &str) -> impl Iterator<Item = &str> {
+    line.split_ascii_whitespace()
+}
