@@ -6,6 +6,7 @@ pub(crate) mod digest;
 pub(crate) mod edit;
 pub(crate) mod hold;
 pub(crate) mod multi;
+mod open_child;
 pub(crate) mod read;
 pub(crate) mod remove;
 pub(crate) mod set;
