@@ -38,6 +38,10 @@ Examples:
   zk find /app/config --newer 1h -l             recent changes of data
   zk find / --min-children 10000 -l             nodes that are slow to list
   zk find / --larger 100k -l
+  zk find /jobs --min-depth 1 --no-children --older 3d | zk rm -f -
+
+The root of the tree can match too, unless --min-depth is 1 or more. A parent's age is that of its \
+own data, so an old parent may have new children.
 
 Age does not show that a node is unused: the nodes of locks, leaders and members keep their first \
 data for as long as they are in use.";
@@ -49,6 +53,14 @@ pub(crate) struct Find {
     /// The root of the tree [default: /, or the shell's current node]
     #[arg(default_value = ".", hide_default_value = true, value_parser = node_path::root_path)]
     path: NodePath,
+
+    /// The node is at least this many levels below the root; 1 leaves out the root
+    #[arg(long, value_name = "LEVELS", default_value_t = 0, hide_default_value = true)]
+    min_depth: usize,
+
+    /// The node is at most this many levels below the root. Deeper nodes are not read
+    #[arg(long, value_name = "LEVELS")]
+    max_depth: Option<usize>,
 
     /// The name, without the path, matches this pattern: * matches any text, ? any character, and
     /// `[ab]` one of these characters
@@ -134,12 +146,15 @@ impl Find {
         let searched_acls = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
-            let walk = self.read_needed_parts(walk_tree(&session.client, session, &self.path)?);
+            let walk = walk_tree(&session.client, session, &self.path)?;
+            let walk = self.read_needed_parts(walk.max_depth(self.max_depth.unwrap_or(usize::MAX)));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             for found in skip_unreadable(walk, session) {
                 let (position, found) = found?;
                 progress.step();
-                if self.matches(&position.path, &found, searched_acls.as_deref(), now) {
+                if position.depth >= self.min_depth
+                    && self.matches(&position.path, &found, searched_acls.as_deref(), now)
+                {
                     let path = &position.path;
                     let stat = &found.stat;
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
