@@ -23,6 +23,7 @@ mod security;
 mod server_files;
 #[cfg(unix)]
 mod server_memory;
+mod slips;
 mod support;
 #[cfg(unix)]
 mod tour;

@@ -185,3 +185,30 @@ fn an_upload_advances_no_counter_and_batches_its_reads() {
     let exists_calls = server.requests().get(&OpCode::Exists).copied().unwrap_or(0);
     assert!(exists_calls < 10);
 }
+
+#[test]
+fn a_dry_run_of_upload_lists_the_changes_and_makes_none() {
+    let (server, zk) = in_memory();
+    let folder = temp_folder("upload-dry-run");
+    for name in ["changed", "new", "same"] {
+        fs::write(folder.join(name), "file").unwrap();
+    }
+    let folder = folder.display();
+    zk.ok("create -p /t/changed old");
+    zk.ok("create /t/same file");
+    let before = server.dump("/");
+
+    assert_eq!(zk.ok(&format!("upload --dry-run --overwrite {folder} /t")), "~ /t/changed data\n+ /t/new\n");
+    assert_eq!(
+        zk.json(&format!("upload -n --overwrite {folder} /t")),
+        [json!({ "path": "/t/changed", "change": "data" }), json!({ "path": "/t/new", "change": "created" })]
+    );
+    assert_eq!(
+        zk.ok(&format!("upload -n -p {folder} /u/v")),
+        "+ /u\n+ /u/v\n+ /u/v/changed\n+ /u/v/new\n+ /u/v/same\n"
+    );
+    zk.run(&format!("upload -n {folder} /t")).fails(exit::CONFLICT, &["node exists"]);
+    zk.run(&format!("upload -n --overwrite {folder} /t/")).fails(exit::USAGE, &["final slash"]);
+
+    assert_eq!(server.dump("/"), before);
+}

@@ -78,6 +78,9 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
         command.args(["-c", &format!("exec {script}"), "/etc/passwd"]).env("ZK_SERVERS", server.connect_string());
         let mut holder = Running::of(command);
         assert_eq!(holder.stdout_line(), "/a", "{input}");
+        if input == "< $0" {
+            assert!(holder.stderr_line().contains("the file on standard input was not read"));
+        }
         assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C", "{input}");
 
         // Let some time pass. If the holder read its input, it would reach the end and exit.

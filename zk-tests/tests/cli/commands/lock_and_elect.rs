@@ -379,7 +379,7 @@ fn an_elected_command_runs_in_each_term_until_it_fails() {
 #[test]
 fn the_holder_and_the_waiters_of_a_lock_are_shown() {
     on_each_server("lock-show", |zk| {
-        assert_eq!(zk.ok("lock --show /locks/a"), "");
+        zk.run("lock --show /locks/a").warns(&["no such node"]);
         let mut holder = zk.start_words(&["lock", "/locks/a", "--", "sh", "-c", "echo held; read line"]);
         assert_eq!(holder.stdout_line(), "held");
         let waiter = zk.start("lock /locks/a --id me -- true");

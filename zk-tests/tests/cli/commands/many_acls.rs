@@ -9,6 +9,8 @@ use crate::prelude::*;
 /// Above 5,000 nodes, `zk` reads ACLs over `--connections` sessions, by default 8.
 const NODES: usize = 9_000;
 const ACLS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
+/// Without `--acl`, `create` reads the parent's ACL, which a test would count.
+const CREATE_WITHOUT_ACL_READ: &str = "create /t --acl world:anyone:cdrwa";
 
 /// Creates `/t`. Each node's data is the text of its ACL, so an export shows by itself whether an
 /// ACL has ended up at the wrong node. `shift` chooses which node gets which ACL.
@@ -62,7 +64,7 @@ fn more_sessions_are_opened_only_for_the_acls_of_a_large_tree() {
 #[test]
 fn an_acl_read_that_times_out_is_not_retried() {
     let (server, zk) = in_memory();
-    zk.ok("create /t");
+    zk.ok(CREATE_WITHOUT_ACL_READ);
     server.swallow_reply(OpCode::GetAcl);
 
     zk.run("--timeout 300ms cp /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
@@ -74,7 +76,7 @@ fn an_acl_read_that_times_out_is_not_retried() {
 #[test]
 fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
     let (server, zk) = in_memory();
-    zk.ok("create /t");
+    zk.ok(CREATE_WITHOUT_ACL_READ);
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     // Enough children for the walk to batch its reads.
     for child in 0..200 {

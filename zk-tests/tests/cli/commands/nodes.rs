@@ -208,3 +208,43 @@ fn set_warns_if_an_existing_node_keeps_a_more_open_acl() {
         assert_eq!(zk.ok("get /local"), "secret");
     });
 }
+
+#[test]
+fn set_create_makes_missing_parents_with_p() {
+    on_each_server("set-parents", |zk| {
+        zk.run("set --create /a/b/c x").fails(exit::NO_NODE, &["the parent does not exist (-p creates it)"]);
+        zk.run("set -p /a/b/c x").fails(exit::USAGE, &["--create"]);
+        zk.run("set -p --version 0 /a/b/c x").fails(exit::USAGE, &["cannot be used with"]);
+
+        for data in ["first", "second"] {
+            assert_eq!(zk.ok(&format!("set --create -p /a/b/c {data} --acl world:anyone:rw")), "");
+            assert_eq!(zk.ok("get /a/b/c"), data);
+        }
+
+        assert_eq!(zk.ok("get /a/b"), "");
+        assert_eq!(zk.ok("acl get /a/b"), "world:anyone:cdrwa\n");
+        assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:rw\n");
+    });
+}
+
+/// A version wraps around after 2^31 writes. A conflict shows that the server has compared it.
+#[test]
+fn a_version_may_be_negative_but_not_the_wildcard() {
+    on_each_server("negative-version", |zk| {
+        zk.ok("create /a keep");
+
+        for (version, code) in [("-2", exit::CONFLICT), ("-2147483648", exit::CONFLICT), ("-1", exit::USAGE)] {
+            for line in ["set --version N /a -7", "rm --version N /a", "acl set --version N /a world:anyone:cdrwa"] {
+                zk.run(&line.replace('N', version)).fails(code, &["version"]);
+            }
+            for line in ["check --version N /a", "set --version N /a x", "delete --version N /a"] {
+                zk.run_with_stdin("multi", line.replace('N', version)).fails(code, &["version"]);
+            }
+            for line in ["set --version N /a x", "set -v N /a x", "delete /a N"] {
+                zk.run_with_stdin("shell", line.replace('N', version)).fails(code, &["version"]);
+            }
+        }
+
+        assert_eq!(zk.ok("get /a"), "keep");
+    });
+}

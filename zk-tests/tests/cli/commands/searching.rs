@@ -80,3 +80,56 @@ fn a_quota_is_set_changed_and_removed() {
         zk.ok("quota /t/a --delete");
     });
 }
+
+#[test]
+fn find_limits_the_depth() {
+    on_each_server("find-depth", |zk| {
+        zk.ok("create -p /t/a/b/c");
+
+        for (line, found) in [
+            ("--min-depth 1", "/t/a\n/t/a/b\n/t/a/b/c\n"),
+            ("--max-depth 0", "/t\n"),
+            ("--min-depth 1 --max-depth 2", "/t/a\n/t/a/b\n"),
+            ("--min-depth 2 --max-depth 2 --acl world:anyone:r", "/t/a/b\n"),
+            // A node at the limit has children, although they are not read.
+            ("--max-depth 1 --no-children", ""),
+            ("--min-depth 4", ""),
+        ] {
+            assert_eq!(zk.ok(&format!("find /t {line}")), found, "{line}");
+        }
+    });
+}
+
+#[test]
+fn find_sends_no_requests_for_nodes_below_the_maximum_depth() {
+    let (server, zk) = in_memory();
+    let requests =
+        || -> u64 { server.requests().into_iter().filter(|(op, _)| *op != OpCode::Ping).map(|(_, count)| count).sum() };
+    let requests_of_find = || {
+        let before = requests();
+        assert_eq!(zk.ok("find /t --max-depth 1"), "/t\n/t/a\n");
+        requests() - before
+    };
+    zk.ok("create -p /t/a");
+    let without_deeper_nodes = requests_of_find();
+
+    zk.ok("create -p /t/a/b/c/d");
+
+    assert_eq!(requests_of_find(), without_deeper_nodes);
+}
+
+#[test]
+fn the_documented_way_to_prune_deletes_only_matching_leaves() {
+    let (_server, zk) = in_memory();
+    for line in ["create /jobs old", "create /jobs/a old", "create /jobs/b old", "create /jobs/b/new"] {
+        zk.ok(line);
+    }
+
+    // The second pass finds nothing.
+    for _ in 0..2 {
+        let found = zk.ok("find /jobs --min-depth 1 --no-children --data old");
+        zk.run_with_stdin("rm -f -", found).ok();
+    }
+
+    assert_eq!(zk.ok("ls -R /jobs"), "/jobs\n/jobs/b\n/jobs/b/new\n");
+}

@@ -288,7 +288,7 @@ fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
 
         assert!(!stderr.starts_with("zk: warning: ") && !stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
         stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export));
-        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/")), "/t/log/0000000020\n");
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/ --acl {OPEN}")), "/t/log/0000000020\n");
     }
 }
 

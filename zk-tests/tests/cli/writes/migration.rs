@@ -116,7 +116,7 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         let export = on_keeper.run("export --acl --no-counters /old").ok_with_version_note();
         zk.run_with_stdin("import /imported", export).ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
-        zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).ok();
+        zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).warns(&["open to all clients"]);
         on_keeper.ok("cp -r /old /copy");
 
         for path in ["/new/log", "/imported/log", "/empty-acl"] {

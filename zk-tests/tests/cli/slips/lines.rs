@@ -1,0 +1,258 @@
+//! The slips that `zk` refuses, each beside the similar lines that must keep working.
+
+use crate::prelude::*;
+
+/// The nodes that exist before each line. All have the data `keep`.
+const TREE: &[&str] = &[
+    "/a",
+    "/app",
+    "/app/db",
+    "/app/tmp",
+    "/b",
+    "/config",
+    "/old config",
+    "/n",
+    "/n/&&",
+    "/n/<config",
+    "/n/<default>",
+    "/n/C#",
+    "/n/C:\\dir\\",
+    "/n/R&D",
+    "/n/a;b",
+    "/n/end;",
+    "/n/eu|web",
+    "/n/serverUri=h:1;version=3;sequence=1",
+];
+
+/// The files in the working directory.
+const FILES: &[&str] = &["a+b.json", "conf/c.xml", "config", "new.json"];
+
+/// The data of each node, by path.
+type Nodes = BTreeMap<String, String>;
+
+fn initial_nodes() -> Nodes {
+    TREE.iter().map(|path| (path.to_string(), "keep".into())).collect()
+}
+
+fn initial_nodes_without(deleted: &[&str]) -> Nodes {
+    let mut nodes = initial_nodes();
+    for path in deleted {
+        nodes.remove(*path).unwrap();
+    }
+    nodes
+}
+
+/// Runs `zk` on a new tree, and returns the nodes afterwards. Single blanks separate `arguments`.
+fn run(arguments: &str, input: &str) -> (Outcome, Nodes) {
+    let (server, zk) = in_memory();
+    let entries: Vec<_> = TREE.iter().map(|path| json!({ "path": path, "data": "keep" })).collect();
+    zk.run_with_stdin("import /", json!(entries).to_string()).ok();
+    let folder = temp_folder(&format!("slips-{:?}", thread::current().id()));
+    fs::create_dir_all(folder.join("conf")).unwrap();
+    for name in FILES {
+        fs::write(folder.join(name), "file").unwrap();
+    }
+    fs::write(folder.join("input"), input).unwrap();
+    println!("{input}");
+
+    let mut command = zk.command(&arguments.split(' ').collect::<Vec<_>>());
+    command.current_dir(&folder).stdin(fs::File::open(folder.join("input")).unwrap());
+    let outcome = Outcome::of(command.output().unwrap());
+
+    let is_users = |node: &NodeInfo| node.path != "/" && !node.path.starts_with("/zookeeper");
+    let text = |node: &NodeInfo| String::from_utf8(node.data.as_deref().unwrap_or(b"null").to_vec()).unwrap();
+    (outcome, server.dump("/").into_iter().filter(is_users).map(|node| (node.path.clone(), text(&node))).collect())
+}
+
+#[track_caller]
+fn assert_refused(arguments: &str, input: &str, message: &str) {
+    let (outcome, nodes) = run(arguments, input);
+    assert_eq!(nodes, initial_nodes(), "{outcome}");
+    outcome.fails(exit::USAGE, &[message]);
+}
+
+#[track_caller]
+fn assert_deletes(arguments: &str, input: &str, code: i32, deleted: &[&str]) {
+    let (outcome, nodes) = run(arguments, input);
+    assert_eq!((outcome.code, nodes), (Some(code), initial_nodes_without(deleted)), "{outcome}");
+}
+
+#[test]
+fn rm_in_the_shell_refuses_a_missing_path_with_an_operator_before_an_existing_one() {
+    for line in [
+        "rm -r /app/tmp; ls /app",
+        "rm -rf /app/tmp ; ls /app",
+        "rm -r /a;ls /b",
+        "rm -r /a ;ls /b",
+        "rm -r /a&&ls /b",
+        "rm -r /a && ls /b",
+        "rm -r /a || ls /b",
+        "rm -r /a & ls /b",
+        "rm -r /a | tee /b",
+        "rm -r /a 2>&1 | grep config",
+        "rm -r old\\ config",
+        "rm -rf /a && create /a",
+        "rm /a; get /b",
+        "rm -rn /a; ls /b",
+        "zk rm -r '/a' ; ls '/b'",
+        "cd /app\nrm -r tmp && get db",
+        // The names of the shell's own commands and of zkCli's count too.
+        "rm -r /a;cd /b",
+        "rm -r /a;zk ls /b",
+        "rm -r /a;getAcl /b",
+        // The first path with an operator exists, but the second does not.
+        "rm /n/end; /a; ls /b",
+        "rm /n/serverUri=h:1;version=3;sequence=1; ls /b",
+        // This would do what its author means, but only because neither `/;` nor `/rm` exists.
+        "rm -f /a ; rm /b",
+    ] {
+        assert_refused("shell", line, "write one command per line");
+    }
+}
+
+#[test]
+fn rm_keeps_deleting_names_with_operators_and_lines_with_harmless_syntax() {
+    const HIVE: &str = "/n/serverUri=h:1;version=3;sequence=1";
+    let table: &[(&str, &[&str])] = &[
+        // No later path exists.
+        ("rm -rf /a 2>/dev/null", &["/a"]),
+        ("rm -rf /a >/dev/null 2>&1", &["/a"]),
+        ("rm -rf /a > /dev/null", &["/a"]),
+        ("rm -rf /a || true", &["/a"]),
+        ("rm -rf /a || exit 1", &["/a"]),
+        ("rm -rf /a ; quit", &["/a"]),
+        ("rm -rf /a && exit", &["/a"]),
+        ("rm -f /a ;", &["/a"]),
+        ("rm /a # then; ls /b", &["/a"]),
+        // The paths with an operator exist.
+        ("rm /n/end; /n/C:\\dir\\ /n/<default> /a", &["/n/end;", "/n/C:\\dir\\", "/n/<default>", "/a"]),
+        ("cd /n\nrm && end; a;b /a", &["/n/&&", "/n/end;", "/n/a;b", "/a"]),
+        ("deleteall /n/end;\ndelete /n/a;b", &["/n/end;", "/n/a;b"]),
+        // Since 3.8.4, even `exists` is denied for this node.
+        ("setAcl /n/end; world:anyone:a\nrm /n/end; /a", &["/n/end;", "/a"]),
+        // The missing paths do not end in an operator or a command.
+        ("rm -f /n/serverUri=h:1;version=3;sequence=2 /n/serverUri=h:1;version=3;sequence=1", &[HIVE]),
+        ("rm -f /n/h|81 /n/a=1&b=3 /n/x;y /n/<none> /a", &["/a"]),
+        ("rm -f /n/us|web /n/eu|web", &["/n/eu|web"]),
+        ("rm -f /n/Q&A /n/R&D", &["/n/R&D"]),
+        ("rm -f /n/F# /n/C#", &["/n/C#"]),
+        // The words are quoted, or are no paths.
+        ("rm -f 'gone;' \"&&\" /a", &["/a"]),
+        ("rm --auth digest:u:pw; /a /b", &["/a", "/b"]),
+    ];
+    for (line, deleted) in table {
+        assert_deletes("shell", line, 0, deleted);
+    }
+    // The system's shell has already handled its own syntax.
+    assert_deletes("rm -f /gone; /a", "", 0, &["/a"]);
+}
+
+#[test]
+fn data_that_is_meant_as_a_redirection_is_refused() {
+    const MESSAGE: &str = "redirect nothing here";
+    let absolute = format!("set /a <{}", temp_file("redirected", b"file"));
+    for line in [
+        "set /a <new.json",
+        "set /a <config",
+        "set /a <a+b.json",
+        "create /c <conf/c.xml",
+        &absolute,
+        "set /a <<EOF",
+        "set /a <<-EOF",
+        "set /a <<END_JSON",
+        "set /a <<<text",
+        "set --version 0 /a <new.json",
+    ] {
+        assert_refused("shell", line, MESSAGE);
+        assert_refused("multi", &format!("delete /b\n{line}"), MESSAGE);
+    }
+    for line in [
+        "set -v 0 /a <new.json",
+        "set /a <new.json 0",
+        "create /c <new.json world:anyone:r",
+        "zk set --max-size 2M --create /c <new.json",
+    ] {
+        assert_refused("shell", line, MESSAGE);
+    }
+}
+
+#[test]
+fn data_that_only_resembles_a_redirection_is_stored() {
+    let unquoted = r"<a/> <a>b.c</a> </a> <none> <<a>> < << > <5 <=1.2 <v2.x <WARN <conf <typo.json </dev/null
+        >config >10MB/s a;b a|b a; ; | && jdbc:x://h;a=b; jdbc:x://h?a=1&b=2 C:\dir\ \ ${x}";
+    let quoted = [("'<new.json'", "<new.json"), ("\"<<EOF\"", "<<EOF")];
+    let mut script = String::new();
+    let mut expected = initial_nodes();
+    for (index, (word, data)) in unquoted.split_whitespace().map(|word| (word, word)).chain(quoted).enumerate() {
+        script += &format!("create /c{index} {word}\nset /c{index} {word}\n");
+        expected.insert(format!("/c{index}"), data.into());
+    }
+
+    for command in ["shell", "multi"] {
+        let (outcome, nodes) = run(command, &script);
+
+        outcome.ok();
+        assert_eq!(nodes, expected);
+    }
+    // These words are a condition, a path, and an argument from the system's shell.
+    assert_eq!(run("shell", "cd /n\nfind --data <config\nset <config 1").1["/n/<config"], "1");
+    assert_eq!(run("set /a <config", "").1["/a"], "<config");
+}
+
+#[test]
+fn a_relative_path_among_several_arguments_of_rm_refuses_them_all() {
+    for arguments in ["rm -rf /app old", "rm -f /a old /b", "rm old /a", "rm -rn /a old", "rm -rf /a .", "rm - old"] {
+        assert_refused(arguments, "/b", "nothing was changed");
+    }
+    assert_refused("rm /a 3", "", "--version");
+
+    assert_deletes("rm /a -", "/b", 0, &["/a", "/b"]);
+    assert_deletes("shell", "rm a b", 0, &["/a", "/b"]);
+    // Lines of standard input and empty arguments fail alone.
+    assert_deletes("rm -", "x\n/a", exit::USAGE, &["/a"]);
+    assert_deletes("rm -rf /a ", "", exit::USAGE, &["/a"]);
+}
+
+#[test]
+fn a_script_deletes_the_existing_ones_of_several_trees_without_a_question() {
+    assert_deletes("rm -r /a /gone", "", exit::NO_NODE, &["/a"]);
+    assert_deletes("shell", "rm -r /a /gone", exit::NO_NODE, &["/a"]);
+}
+
+#[test]
+fn an_imported_entry_changes_the_data_only_if_it_has_any() {
+    // Each row has a file, and the data of one node afterwards.
+    for (file, path, data) in [
+        (r#"[{"path":"/db","acl":["world:anyone:cdrwa","ip:127.0.0.1:r"]}]"#, "/app/db", "keep"),
+        (r#"[{"path":"/","counter":9}]"#, "/app", "keep"),
+        (r#"[{"path":"/"},{"path":"/c","data":"x"}]"#, "/app/c", "x"),
+        (r#"[{"path":"/db","data":"x"},{"path":"/db"}]"#, "/app/db", "x"),
+        (r#"[{"path":"/new"}]"#, "/app/new", "null"),
+        (r#"[{"path":"/db","data":null}]"#, "/app/db", "null"),
+        (r#"[{"path":"/db","data":""}]"#, "/app/db", ""),
+        (r#"[{"path":"/db","base64":""}]"#, "/app/db", ""),
+        (r#"[{"h":{"path":"/db","data":null},"t":[]}]"#, "/app/db", "null"),
+    ] {
+        let (outcome, nodes) = run("import --overwrite /app", file);
+
+        let mut expected = initial_nodes();
+        expected.insert(path.into(), data.into());
+        assert_eq!((outcome.code, nodes), (Some(0), expected), "{outcome}");
+    }
+    run("import /app", r#"[{"path":"/db"}]"#).0.fails(exit::CONFLICT, &["node exists"]);
+}
+
+#[test]
+fn an_imported_entry_without_data_still_sets_its_acl() {
+    on_each_server("import-acl-only", |zk| {
+        zk.ok("create /db keep");
+        let file = r#"[{"path":"/","acl":["world:anyone:rwa"]}]"#;
+        let planned = "~ /db acl world:anyone:cdrwa -> world:anyone:rwa\n";
+
+        zk.run_with_stdin("import -n --overwrite /db", file).exits_with(0, planned, &["keep their data"]);
+        zk.run_with_stdin("import --overwrite /db", file).warns(&["keep their data"]);
+
+        assert_eq!(zk.ok("get /db"), "keep");
+        assert_eq!(zk.ok("acl get /db"), "world:anyone:rwa\n");
+    });
+}

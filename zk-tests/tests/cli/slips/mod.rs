@@ -1,0 +1,5 @@
+//! Slips: command lines that their author meant differently, from the habits of sh, zkCli or other
+//! tools. `zk` refuses some before they do damage, and warns of others.
+
+mod lines;
+mod warnings;
