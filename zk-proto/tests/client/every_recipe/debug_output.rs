@@ -21,7 +21,16 @@ fn assert_prints_only_path(path: &str, handles: &[&dyn Debug]) {
     for handle in handles {
         let output = format!("{handle:?}");
         assert!(output.contains(path) && !shows_secret(&output), "{output}");
+        assert!(output.len() < 2_000, "{output}");
     }
+}
+
+/// Leaves a reply with the secret in the client, as a concurrent read does for a moment.
+async fn leave_unread_reply(env: &TestEnv) -> ResponseFuture<(Bytes, Stat)> {
+    env.client.create("/unrelated", SECRET).await.unwrap();
+    let read = env.client.get_data("/unrelated").send();
+    env.sleep_ms(1).await;
+    read
 }
 
 #[track_caller]
@@ -33,6 +42,7 @@ fn assert_prints_contents(view: impl Debug) {
 #[test]
 fn caches_and_shared_values_print_their_path_and_status() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let client = &env.client;
         client.create("/db/password", SECRET).parents().await.unwrap();
         let node = NodeCache::new(client, "/db/password").unwrap();
@@ -64,6 +74,7 @@ fn caches_and_shared_values_print_their_path_and_status() {
 #[test]
 fn releases_print_no_settings() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let releases = ConfigReleases::new(&env.client, "/config", RawSettings).unwrap();
         let settings = Settings::from([("password".to_string(), Bytes::from(SECRET))]);
         releases.publish(&settings).await.unwrap().into_result().unwrap();
@@ -77,6 +88,7 @@ fn releases_print_no_settings() {
 #[test]
 fn groups_and_kept_nodes_print_no_payloads() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let builder = KeptNode::new(&env.client, "/group/kept").unwrap().data(SECRET);
         let kept = builder.clone().keep();
         let group = Group::new(&env.client, "/group").unwrap();
@@ -94,6 +106,7 @@ fn groups_and_kept_nodes_print_no_payloads() {
 #[test]
 fn service_discovery_prints_no_instances() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let discovery = Discovery::new(&env.client, "/services").unwrap();
         let registration = discovery.register(&ServiceInstance::new("db", "one").address(SECRET)).unwrap();
         let directory = discovery.directory("db").unwrap();
@@ -111,6 +124,7 @@ fn service_discovery_prints_no_instances() {
 #[test]
 fn locks_and_elections_print_no_data_of_their_holders() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let client = &env.client;
         let data = SECRET.as_bytes();
         let lock = Lock::new(client, "/a/lock").unwrap().data(data);
@@ -121,9 +135,11 @@ fn locks_and_elections_print_no_data_of_their_holders() {
         let latch = LeaderLatch::new(client, "/a/leader").unwrap().data(data);
         let candidate = latch.campaign();
         let observation = LeaderObserver::new(client, "/a/leader").unwrap().observe();
+        let share = Partitioner::new(client, "/a/partitions", ["p"]).unwrap().join("us").unwrap();
         env.wait_for_retries().await;
 
         assert_prints_contents(observation.now());
+        assert_prints_only_path("/a/", &[&share, &share.next().await.unwrap()]);
         assert_prints_only_path("/a/", &[&lock, &lock.acquire().await.unwrap()]);
         assert_prints_only_path("/a/", &[&rw_lock, &rw_lock.write().await.unwrap()]);
         assert_prints_only_path("/a/", &[&multi_lock, &multi_lock.acquire().await.unwrap()]);
@@ -136,12 +152,15 @@ fn locks_and_elections_print_no_data_of_their_holders() {
 #[test]
 fn queues_print_no_items() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         let queue = Queue::new(&env.client, "/a/queue").unwrap().keep_list_above(0);
         let work = WorkQueue::new(&env.client, "/a/work").unwrap().keep_list_above(0);
-        for _ in 0..3 {
+        for _ in 0..100 {
             queue.put(SECRET.as_bytes()).await.unwrap().into_result().unwrap();
             work.put(SECRET.as_bytes()).await.unwrap().into_result().unwrap();
         }
+        // The second take caches the list of entries.
+        _ = (queue.take().await.unwrap(), work.take().await.unwrap().ack().await.unwrap());
         let delivery = work.take().await.unwrap();
 
         assert_prints_contents(queue.take().await.unwrap());
@@ -153,6 +172,7 @@ fn queues_print_no_items() {
 #[test]
 fn a_transaction_prints_no_data_that_it_has_read() {
     run(async |env| {
+        let _unread = leave_unread_reply(&env).await;
         env.client.create("/password", SECRET).await.unwrap();
         let read = transact(&env.client, RetryPolicy::default(), async |nodes: &mut Transaction| {
             assert_prints_contents(nodes.read("/password").await?);
