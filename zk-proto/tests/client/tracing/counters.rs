@@ -57,3 +57,16 @@ fn a_requeue_warns_of_a_high_number() {
         assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
     });
 }
+
+#[test]
+fn a_consumer_warns_of_an_exhausted_counter() {
+    record_recipes(async |env, recorder| {
+        env.other_client.create("/app/a", b"").await.unwrap();
+        env.set_sequence("/app/a", i32::MAX);
+        env.other_client.create("/app/a/qn-", b"item").sequential().await.unwrap();
+
+        _ = Queue::new(&env.client, "/a").unwrap().layout(QueueLayout::Simple).take().await.unwrap();
+
+        assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
+    });
+}

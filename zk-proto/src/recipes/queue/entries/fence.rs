@@ -14,7 +14,7 @@ use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
-    recipes::support::session::retry_in_session,
+    recipes::support::{report::warn_of_high_number, session::retry_in_session},
     request::{Op, SetData},
 };
 
@@ -38,6 +38,8 @@ impl Store {
         if !self.name_format.may_repeat(name) {
             return Ok(None);
         }
+        // This explains the error of a consumer that lacks the permission for the fence.
+        warn_of_high_number(&self.client, &self.child_path(name));
         let read = || self.client.get_data(&self.path).in_session(session).resend();
         // Boxed, because this is rare and would enlarge the future of every take.
         match Box::pin(retry_in_session(&self.client, read)).await {
