@@ -14,7 +14,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{failure::Failure, options::Options, text::escape};
+use crate::{failure::Failure, note::note, options::Options, platform, text::escape};
 
 thread_local! {
     // Not a field of `Output`, because it must last from one command of `zk shell` to the next.
@@ -48,6 +48,15 @@ pub(crate) fn begin_write() -> io::Result<()> {
     match LAST_LINE.replace(LastLine::Ended) {
         LastLine::LeftOpenByEarlierCommand => io::stdout().write_all(b"\n"),
         LastLine::Ended | LastLine::Open => Ok(()),
+    }
+}
+
+/// Ends an open line of node data, if a note on standard error would otherwise continue it, as
+/// under `2>&1`. The data must have been flushed.
+pub(crate) fn end_line_before_note() {
+    if LAST_LINE.get() != LastLine::Ended && platform::are_outputs_joined() {
+        LAST_LINE.set(LastLine::Ended);
+        _ = io::stdout().write_all(b"\n");
     }
 }
 
@@ -121,6 +130,14 @@ impl Output {
     /// Flushes the output. Call this at the end, and before a long wait.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         Ok(self.stdout.flush()?)
+    }
+
+    /// Prints a warning on standard error, on a line of its own after the results so far.
+    pub(crate) fn warn(&mut self, text: impl fmt::Display) {
+        // The command's final flush reports an error.
+        _ = self.flush();
+        end_line_before_note();
+        note(format_args!("zk: warning: {text}"));
     }
 
     pub(crate) fn is_json(&self) -> bool {

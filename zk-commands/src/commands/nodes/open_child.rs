@@ -13,7 +13,6 @@ use zk_proto::{
 };
 
 use crate::{
-    note::note,
     options::Options,
     runtime::Wait,
     session::Session,
@@ -48,7 +47,7 @@ impl ParentCheck {
     }
 
     /// Warns if the node is private. `created` is the new node below it.
-    pub(super) fn warn_if_private(self, session: &Session, created: &str) {
+    pub(super) fn warn_if_private(self, session: &mut Session, created: &str) {
         let is_private = match self.acl.wait() {
             Ok((acl, _)) => !grants_anyone(&open_if_empty(acl), Perms::READ),
             Err(Error::Server(ErrorCode::NoAuth)) => true,
@@ -57,8 +56,8 @@ impl ParentCheck {
         };
         if is_private {
             let parent = session.client.root().to_client(&self.server_path).unwrap_or(&self.server_path);
-            note(format_args!(
-                "zk: warning: {created}: the new node is open to all clients, although {parent} is private: nodes do \
+            session.output.warn(format_args!(
+                "{created}: the new node is open to all clients, although {parent} is private: nodes do \
                  not inherit ACLs (see --acl and ZK_DEFAULT_ACL)"
             ));
         }

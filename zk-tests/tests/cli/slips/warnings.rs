@@ -59,6 +59,24 @@ fn an_open_node_below_a_private_one_gets_a_warning() {
     });
 }
 
+#[cfg(unix)]
+#[test]
+fn in_joined_outputs_a_warning_follows_the_result_on_a_line_of_its_own() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+    zk.ok("create /value data");
+    let assert_lines = |script: &str, results: &[&str]| {
+        let joined = zk.run_in_bash(&format!("{script} 2>&1")).ok();
+        let (warnings, others): (Vec<_>, Vec<_>) = joined.lines().partition(|line| line.starts_with("zk: warning: "));
+        assert!(warnings.len() == 1 && others == results && joined.starts_with(results[0]), "{joined}");
+    };
+
+    assert_lines(&format!("zk {OPS} create /private/a"), &["/private/a"]);
+    for slip in ["set --create /private/b x", "rm -f /*", "lock --show /none"] {
+        assert_lines(&format!("printf 'get /value\\n{slip}\\nget /value\\n' | zk {OPS} shell"), &["data", "data"]);
+    }
+}
+
 #[test]
 fn an_imported_empty_acl_gets_a_warning() {
     let (_server, zk) = in_memory();
