@@ -389,7 +389,7 @@ fn first_and_others(groups: &[NodeGroup], matches: impl Fn(&[Acl]) -> bool) -> O
     let matching = || groups.iter().filter(|group| matches(&group.new_acl));
     let first = matching().next()?;
     let count: usize = matching().map(|group| group.count).sum();
-    Some((first, and_others(count - 1).to_string()))
+    Some((first, and_others(count - 1)))
 }
 
 /// Adds the permissions that the identity lacks to its first entry, or appends an entry.

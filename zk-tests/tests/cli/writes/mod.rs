@@ -1,6 +1,7 @@
 //! Safety of the commands that write: they lose no data, weaken no ACL, and make copies that
 //! applications can use.
 
+mod acl_edits;
 mod acl_protection;
 mod acl_set;
 mod backups;
