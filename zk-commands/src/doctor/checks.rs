@@ -7,6 +7,7 @@ use std::time::Duration;
 use zk_proto::{Server, admin::Mode};
 
 use super::{
+    certificates::{ClientCertificates, Expiring},
     divergence::Divergence,
     membership::{Members, Split},
     probe::{ClockOffset, ServerReport},
@@ -24,8 +25,7 @@ pub(crate) struct ClientFacts {
     pub(crate) late_write_wait: Duration,
     /// How many servers are behind the address, if it is a load balancer. Otherwise 1.
     pub(crate) balanced_servers: usize,
-    /// When this client's certificate expires, as Unix time.
-    pub(crate) own_certificate_expiry: Option<Duration>,
+    pub(crate) certificates: ClientCertificates,
     /// The present time, as Unix time.
     pub(crate) now: Duration,
 }
@@ -76,7 +76,10 @@ pub(crate) fn find_problems(
     for report in reports {
         server_checks::check_server(report, client, &mut findings);
     }
-    findings.extend(client.own_certificate_expiry.and_then(|expiry| expiry_finding(None, expiry, client.now)));
+    let server_certificates = reports.iter().flat_map(|report| &report.certificates);
+    for Expiring { description, expiry } in client.certificates.in_use(server_certificates) {
+        findings.extend(expiry_finding(None, &description, expiry, client.now));
+    }
     check_clocks(reports, &mut findings);
     check_differences(reports, &mut findings);
     check_connect_string(reports, client, &mut findings);
@@ -163,8 +166,14 @@ fn divergence_finding(Divergence { zxid, node_counts }: &Divergence) -> Finding 
     finding(Severity::Problem, "trees-differ", None, text, advice)
 }
 
-/// Reports a certificate that expires soon: that of `server`, or this client's if it is `None`.
-pub(super) fn expiry_finding(server: Option<&Server>, expiry: Duration, now: Duration) -> Option<Finding> {
+/// Reports a certificate that expires soon: that of `server`, or one of this client's if it is
+/// `None`. `subject` begins the finding's text.
+pub(super) fn expiry_finding(
+    server: Option<&Server>,
+    subject: &str,
+    expiry: Duration,
+    now: Duration,
+) -> Option<Finding> {
     let left = expiry.saturating_sub(now);
     let severity = match left {
         left if left < CERTIFICATE_URGENT => Severity::Problem,
@@ -172,9 +181,11 @@ pub(super) fn expiry_finding(server: Option<&Server>, expiry: Duration, now: Dur
         _ => return None,
     };
     let days = left.as_secs() / DAY.as_secs();
-    let whose =
-        if server.is_some() { "has a certificate that expires" } else { "the certificate of this client expires" };
-    let text = format!("{whose} in {days} days; after that, connections fail");
+    let text = if left.is_zero() {
+        format!("{subject} has expired")
+    } else {
+        format!("{subject} expires in {days} days; after that, connections fail")
+    };
     Some(finding(
         severity,
         "certificate-ends",

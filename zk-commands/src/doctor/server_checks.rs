@@ -31,8 +31,10 @@ pub(super) fn check_server(report: &ServerReport, client: &ClientFacts, findings
     }
     check_timings(report, findings);
     check_limits(report, findings);
-    let expiry = report.certificate_expiry;
-    findings.extend(expiry.and_then(|expiry| expiry_finding(Some(&report.server), expiry, client.now)));
+    let expiry = report.certificate_expiry();
+    findings.extend(
+        expiry.and_then(|expiry| expiry_finding(Some(&report.server), "has a certificate that", expiry, client.now)),
+    );
     check_history(report, client, findings);
 }
 

@@ -349,6 +349,25 @@ impl TlsBuilder {
         Ok(Arc::new(verifier))
     }
 
+    /// Reads the files, and returns the client's certificate chain and the configured roots. Only
+    /// for `zk doctor`.
+    #[doc(hidden)]
+    pub fn read_chain_and_roots(
+        &self,
+    ) -> Result<(Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>), TlsError> {
+        let files = self.read_files(LoadedFiles::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
+        let provider = self.provider.clone().map_or_else(default_provider, Ok)?;
+        let chain = match &self.identity {
+            Some(source) => self.load_identity(source, &files, &provider)?.cert,
+            None => Vec::new(),
+        };
+        let mut roots = Vec::new();
+        for source in &self.roots {
+            roots.extend(source.certificates(&files)?);
+        }
+        Ok((chain, roots))
+    }
+
     fn load_revocation_lists(
         &self,
         files: &LoadedFiles,

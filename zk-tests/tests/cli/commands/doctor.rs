@@ -395,6 +395,61 @@ fn certificates_that_expire_soon_are_reported() {
 }
 
 #[test]
+fn expiring_certificates_are_found_in_stores_chains_and_the_ca_in_use() {
+    if without_openssl() {
+        return;
+    }
+    let folder = temp_folder("doctor-chains");
+    fs::create_dir_all(&folder).unwrap();
+    let openssl = |line: String| {
+        let output = Command::new("openssl").args(line.split_whitespace()).current_dir(&folder).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    let new_key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    let issue = |name: &str, subject: &str, days: u32, options: &str| {
+        openssl(format!(
+            "req -x509 {new_key} -keyout {name}.key -out {name} -subj /CN={subject} -days {days} {options}"
+        ));
+    };
+    let leaf = "-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1";
+    issue("root", "root", 100, "");
+    issue("namesake", "root", 2, "");
+    openssl("req -x509 -key root.key -out old-root -subj /CN=root -days 2".into());
+    issue("middle", "middle", 2, "-CA root -CAkey root.key");
+    issue("server", "server", 100, &format!("{leaf} -CA root -CAkey root.key"));
+    issue("soon", "client", 2, &format!("{leaf} -CA root -CAkey root.key"));
+    issue("client", "client", 100, &format!("{leaf} -CA middle -CAkey middle.key"));
+    openssl("pkcs12 -export -iter 10 -in soon -inkey soon.key -out soon.p12 -passout pass:".into());
+    let text = |name: &str| fs::read_to_string(folder.join(name)).unwrap();
+    fs::write(folder.join("chain"), text("client") + &text("middle")).unwrap();
+    fs::write(folder.join("bundle"), text("old-root") + &text("namesake") + &text("root")).unwrap();
+    fs::write(folder.join("stale"), text("old-root")).unwrap();
+    let mut identity = Authority::new("unused").issue(["unused"]);
+    identity.certificates = text("server");
+    identity.key = text("server.key");
+    let server = TestServer::builder().tls(&identity).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+
+    for (options, expected) in [
+        ("--tls-ca @/bundle", None),
+        ("--tls-ca @/stale", Some("the trusted CA CN=root")),
+        ("--tls-trust-store @/stale", Some("the trusted CA CN=root")),
+        ("--tls-ca @/root --tls-cert @/soon --tls-key @/soon.key", Some("the certificate of this client")),
+        ("--tls-ca @/root --tls-key-store @/soon.p12", Some("the certificate of this client")),
+        (
+            "--tls-ca @/root --tls-cert @/chain --tls-key @/client.key",
+            Some("the certificate CN=middle in the chain of this client"),
+        ),
+    ] {
+        let report = Report::run(&zk, &options.replace('@', folder.to_str().unwrap()));
+
+        let found = report.findings().filter(|finding| finding["name"] == "certificate-ends");
+        let subjects = found.map(|finding| finding["text"].as_str().unwrap().split_once(" expires in ").unwrap().0);
+        assert_eq!(Vec::from_iter(subjects), Vec::from_iter(expected), "{options}: {:#}", report.json);
+    }
+}
+
+#[test]
 fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
     let (server, zk) = in_memory();
     let report = Report::run(&Zk::on(format!("{}/none", zk.servers())), "");
