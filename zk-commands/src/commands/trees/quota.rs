@@ -17,7 +17,10 @@ const LIMITS_HELP: &str = "\
 Without options, prints the current size and the limits.
 
 Servers log a warning when a soft limit is exceeded. A request that would exceed a hard limit fails, \
-on servers since 3.7 with enforceQuota=true.";
+on servers since 3.7 with enforceQuota=true.
+
+The limits are stored below /zookeeper/quota, in nodes with the default ACL. The command warns if \
+/zookeeper/quota is protected, but all clients may change the limits that it has written.";
 
 /// Print or set the limits on the number of nodes and bytes in a tree
 #[derive(Args, Debug)]
@@ -70,7 +73,11 @@ impl Quota {
             if sets_nothing {
                 return self.print(session, &quota);
             }
-            self.set(session, &quota, wanted)
+            self.set(session, &quota, wanted)?;
+            if let Some(warning) = quota.open_limits_warning() {
+                session.output.warn(warning);
+            }
+            Ok(())
         })
     }
 

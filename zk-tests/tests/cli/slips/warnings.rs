@@ -218,3 +218,50 @@ fn a_denial_advises_auth_only_without_credentials() {
         assert!(zk.run(line).stderr.contains("--auth adds credentials"), "{line}");
     }
 }
+
+#[test]
+fn quota_warns_of_open_limits_below_a_protected_root() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok("create /b");
+    zk.ok("quota /a --nodes 5");
+    let as_bob = |line: &str| zk.run(&format!("--auth digest:bob:pw {line}"));
+    as_bob("acl set /zookeeper/quota auth::cdrwa,world:anyone:r").ok();
+
+    as_bob("quota /a --nodes 6").warns(&["all clients may change", "zk acl set -R /zookeeper/quota/a"]);
+    as_bob("quota /b --nodes 6").warns(&["all clients may change", "zk acl set -R /zookeeper/quota/b"]);
+    // An open folder still lets all clients replace the node with the limits.
+    as_bob("acl set /zookeeper/quota/b/zookeeper_limits auth::cdrwa,world:anyone:r").ok();
+    as_bob("quota /b --nodes 7").warns(&["all clients may change"]);
+
+    as_bob("acl set -R /zookeeper/quota/a auth::cdrwa,world:anyone:r").ok();
+    as_bob("quota /a --nodes 7").ok();
+    zk.run("quota /a --nodes 8").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+fn mirror_warns_of_data_versions_that_the_copies_lack() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /from/id");
+    let warns = |options: &str| {
+        let outcome = zk.run(&format!("mirror {options} /from /to"));
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        outcome.stderr.contains("/from/id: a mirror does not copy the data version")
+    };
+    assert!(!warns(""));
+
+    // The data stays equal, as in the node from whose version Kafka derives broker ids.
+    zk.run_words(&["set", "/from/id", ""]).ok();
+    assert!(warns(""));
+    assert_eq!(zk.ok("mirror --dry-run /from /to"), "");
+    zk.run_words(&["set", "/to/id", ""]).ok();
+    assert!(!warns(""));
+
+    zk.ok("rm -r /to");
+    assert!(warns("--dry-run"));
+    assert!(warns(""));
+
+    let mut following = zk.start("mirror /from /to --follow");
+    assert!(following.stderr_line().contains("following"));
+    assert!(following.stderr_line().contains("data version"));
+}
