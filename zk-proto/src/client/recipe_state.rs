@@ -27,6 +27,10 @@ pub(super) struct RecipeState {
     pub(super) throttle_backoff: Option<(Instant, Duration)>,
     /// The number of nodes that the server refuses to delete.
     pub(super) undeleted_nodes: usize,
+    /// The number of guards that lack the permission to confirm their node.
+    pub(super) denied_holders: usize,
+    /// The server path of the last queue item whose ACL the client has warned of.
+    pub(super) last_denied_item: Option<Box<str>>,
     /// When a transaction of combined writes was last lost with its connection. Its size may have
     /// caused that, so the client stops combining writes for a while.
     pub(super) batch_lost_at: Option<Instant>,

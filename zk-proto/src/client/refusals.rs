@@ -12,6 +12,19 @@ impl Client {
         self.session_ref.shared.lock().recipes.undeleted_nodes > 0
     }
 
+    /// Lets `change` update [`Metrics::denied_holders`](crate::metrics::Metrics::denied_holders).
+    pub(crate) fn with_denied_holders(&self, change: impl FnOnce(&mut usize)) {
+        change(&mut self.session_ref.shared.lock().recipes.denied_holders);
+    }
+
+    /// Notes that the server has denied access to a queue's item. Returns whether it differs from
+    /// the last such item.
+    pub(crate) fn note_denied_item(&self, path: &str) -> bool {
+        let server_path: Box<str> = self.root().to_server(path).into();
+        let last = self.session_ref.shared.lock().recipes.last_denied_item.replace(server_path.clone());
+        last != Some(server_path)
+    }
+
     /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
     /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {

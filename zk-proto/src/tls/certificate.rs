@@ -1,7 +1,8 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
 #![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "some items serve only key stores"))]
 
-use rustls::{CertificateError, Error, crypto::CryptoProvider};
+use der::{Decode, Tag, asn1::GeneralizedTime};
+use rustls::{CertificateError, Error, crypto::CryptoProvider, pki_types::CertificateDer};
 
 use super::asn1::{BIT_STRING, BOOLEAN, Der, EXPLICIT_0, INTEGER, Malformed, SEQUENCE, SET};
 
@@ -65,6 +66,14 @@ impl<'a> Certificate<'a> {
         times.time()
     }
 
+    /// Returns the end of the validity, in seconds since the Unix epoch.
+    fn expiry(&self) -> Option<u64> {
+        let time = self.not_after().ok()?;
+        let header = [Tag::GeneralizedTime.octet(), u8::try_from(time.len()).ok()?];
+        let time = GeneralizedTime::from_der(&[&header[..], &time].concat()).ok()?;
+        Some(time.to_unix_duration().as_secs())
+    }
+
     /// Returns whether this is a CA certificate: it has the extension CA:TRUE, or is of version 1,
     /// which has no extensions and so cannot mark a CA.
     pub(super) fn is_authority(&self) -> Result<bool, Malformed> {
@@ -121,6 +130,27 @@ impl<'a> Certificate<'a> {
     pub(super) fn has_name_constraints(&self) -> Result<bool, Malformed> {
         Ok(self.extensions.extension(NAME_CONSTRAINTS)?.is_some())
     }
+}
+
+/// Returns the earliest expiry of the first certificate and of its issuers in `chain`, in seconds
+/// since the Unix epoch.
+///
+/// A file may also contain unrelated certificates, or an issuer's old certificate beside its renewed
+/// one. A server needs neither, so they do not count.
+pub(super) fn chain_expiry(chain: &[CertificateDer<'_>]) -> Option<u64> {
+    let (first, others) = chain.split_first()?;
+    let mut others: Vec<_> = others.iter().filter_map(|der| Certificate::parse(der).ok()).collect();
+    let mut current = Certificate::parse(first).ok()?;
+    let mut earliest = current.expiry()?;
+    while current.issuer != current.subject {
+        // Each certificate is used once, so authorities that certify each other end the loop too.
+        let (issuers, rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|other| other.subject == current.issuer);
+        others = rest;
+        let Some(issuer) = issuers.into_iter().max_by_key(Certificate::expiry) else { break };
+        earliest = earliest.min(issuer.expiry().unwrap_or(earliest));
+        current = issuer;
+    }
+    Some(earliest)
 }
 
 /// The outer structure of a certificate or revocation list.

@@ -89,14 +89,12 @@ mod store;
 mod subject_id;
 mod verify;
 
-use core::{
-    fmt,
-    sync::atomic::{AtomicUsize, Ordering},
-};
+use core::fmt;
 use std::sync::Arc;
 
 use rustls::{ClientConfig, ClientConnection, crypto::CryptoProvider, pki_types::ServerName};
 
+use self::reload::Reloading;
 use crate::Server;
 
 pub use error::TlsError;
@@ -120,7 +118,8 @@ pub use subject_id::subject_id;
 pub struct Tls {
     source: Arc<dyn Source>,
     server_name: Option<ServerName<'static>>,
-    reload_failures: Arc<AtomicUsize>,
+    /// The same value as `source`, if a builder has made it.
+    reloading: Option<Arc<Reloading>>,
 }
 
 /// Provides the TLS configuration of each connection. It is called for each connection, so
@@ -149,7 +148,7 @@ impl Tls {
 
     /// Takes the configuration from a source of your own.
     pub fn from_source(source: impl Source + 'static) -> Self {
-        Self { source: Arc::new(source), server_name: None, reload_failures: Arc::default() }
+        Self { source: Arc::new(source), server_name: None, reloading: None }
     }
 
     /// Expects this name in every server's certificate, instead of the name in the connect string.
@@ -164,9 +163,30 @@ impl Tls {
 
     /// Returns how often reloading the [builder](TlsBuilder)'s files has failed, so that the
     /// previous certificates stayed in use. Each unusable change counts once, at the next
-    /// connection attempt.
+    /// connection attempt or [`reload`](Self::reload).
     pub fn reload_failures(&self) -> u64 {
-        self.reload_failures.load(Ordering::Relaxed) as u64
+        self.reloading.as_ref().map_or(0, |reloading| reloading.failures())
+    }
+
+    /// Reads the [builder](TlsBuilder)'s files now, instead of at the next connection attempt.
+    /// Later connections of all clones use the new contents. Open connections are not affected.
+    ///
+    /// This call blocks while it reads files and decrypts keys, so do not make it in an async task
+    /// or in the thread that drives a client. It does nothing for a configuration without files,
+    /// such as your own [`Source`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`TlsBuilder::build`]. The previous certificates then stay in use. Every call fails
+    /// for as long as the files are unusable.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        self.reloading.as_ref().map_or(Ok(()), |reloading| reloading.reload_now())
+    }
+
+    /// Returns when the client's certificate chain expires, in seconds since the Unix epoch.
+    #[cfg(feature = "client")]
+    pub(crate) fn certificate_expiry(&self) -> Option<u64> {
+        self.reloading.as_ref()?.certificate_expiry()
     }
 
     /// Starts a TLS connection of your own to a server, outside of any session: to look at its

@@ -15,13 +15,13 @@ use rustls::{
 use super::store::{self, KeyStore, Password};
 use super::{
     Tls, TlsError,
-    certificate::{Certificate, bad_encoding},
+    certificate::{Certificate, bad_encoding, chain_expiry},
     common_name::CommonNames,
     default_provider,
     identity::{self, PairError},
     input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
-    reload::Reloading,
+    reload::{Built, Reloading},
     revocation::{self, Revocations},
     verify::Verifier,
 };
@@ -37,10 +37,10 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 /// too. The feature `tls-stores` adds encrypted private keys, and key stores (PKCS #12 and JKS).
 ///
 /// Files are read when the configuration is built, so errors in them are reported there. They are
-/// checked again before each connection, and a changed file takes effect from then on. If the new
-/// contents are unusable, for example because a new key does not fit the old certificate, the last
-/// good configuration stays in effect. [`Tls::reload_failures`] counts that, and `tracing` gets a
-/// warning with the target `zk::tls`.
+/// checked again before each connection and by [`Tls::reload`], and a changed file takes effect
+/// from then on. If the new contents are unusable, for example because a new key does not fit the
+/// old certificate, the last good configuration stays in effect. [`Tls::reload_failures`] counts
+/// that, and `tracing` gets a warning with the target `zk::tls`.
 ///
 /// The size limit is 64 MiB for a file of revocation lists, and 4 MiB for any other file. A pipe or
 /// a device is read once for each [`build`](Self::build), and must end within 10 s. An empty pipe
@@ -222,9 +222,8 @@ impl TlsBuilder {
     /// contradict each other.
     pub fn build(self) -> Result<Tls, TlsError> {
         let files = self.read_files(LoadedFiles::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
-        let source = Reloading::new(self, files)?;
-        let reload_failures = source.failures();
-        Ok(Tls { reload_failures, ..Tls::from_source(source) })
+        let reloading = Arc::new(Reloading::new(self, files)?);
+        Ok(Tls { source: reloading.clone(), server_name: None, reloading: Some(reloading) })
     }
 
     /// Adds all files that the options name to `files`.
@@ -258,7 +257,7 @@ impl TlsBuilder {
         Ok(files)
     }
 
-    pub(super) fn build_config(&self, files: &LoadedFiles) -> Result<ClientConfig, TlsError> {
+    pub(super) fn build_config(&self, files: &LoadedFiles) -> Result<Built, TlsError> {
         let provider = match &self.provider {
             Some(provider) => provider.clone(),
             None => default_provider()?,
@@ -266,9 +265,13 @@ impl TlsBuilder {
         let verifier = self.build_verifier(files, &provider)?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
-        let Some(source) = &self.identity else { return Ok(config.with_no_client_auth()) };
+        let Some(source) = &self.identity else {
+            return Ok(Built { config: config.with_no_client_auth(), certificate_expiry: None });
+        };
         let identity = self.load_identity(source, files, config.crypto_provider())?;
-        Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
+        let certificate_expiry = chain_expiry(&identity.cert);
+        let config = config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        Ok(Built { config, certificate_expiry })
     }
 
     fn load_identity(

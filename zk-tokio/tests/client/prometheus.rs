@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
-    Client, ErrorCode,
+    Client, ErrorCode, OnExpiry,
     code::OpCode,
     metrics::{LabelError, PrometheusPage},
 };
@@ -53,6 +53,24 @@ async fn counters_are_zero_before_their_first_event() {
     for series in after.keys().filter(|series| !series.starts_with("zk_request_seconds")) {
         assert!(before.contains_key(series), "{series} was missing at first");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_client_that_will_not_connect_again_shows_as_ended() {
+    let cluster = Cluster::new();
+    let renewing = cluster.connect().await.unwrap();
+    let ending = cluster.connect_with(zk_tokio::builder("zk1").unwrap().on_expiry(OnExpiry::End)).await.unwrap();
+    assert_eq!(scrape(&ending)["zk_ended"], 0.0);
+    let mut states = renewing.states();
+
+    cluster.expire_sessions();
+    while !matches!(states.next().await, Some(zk_tokio::State::Ended(_))) {}
+    assert_eq!(scrape(&renewing)["zk_ended"], 0.0);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    assert_eq!([&renewing, &ending].map(|client| scrape(client)["zk_ended"]), [0.0, 1.0]);
+    renewing.close().await;
+    assert_eq!(scrape(&renewing)["zk_ended"], 1.0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,7 +142,10 @@ async fn labels_that_would_make_the_page_invalid_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_new_client_exports_every_series_of_the_guides_alert_rules() {
     let cluster = Cluster::new();
-    let samples = scrape(&cluster.connect().await.unwrap());
+    let mut metrics = cluster.connect().await.unwrap().metrics();
+    // Only a client with a certificate has this value, and the cluster has no TLS.
+    metrics.tls_certificate_expiry = Some(1);
+    let samples = samples(&metrics.to_prometheus());
 
     let rules = include_str!("../../src/guide/operating.md").lines().filter(|line| line.contains("expr:"));
     let names: Vec<_> =

@@ -8,6 +8,7 @@ mod issuers;
 mod large;
 pub(crate) mod pair;
 mod platform_roots;
+mod renewal;
 mod stores;
 pub(crate) mod support;
 
