@@ -21,9 +21,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
     let outcome = tokio::select! {
         failed = service::run(&client, port) => failed,
+        failed = ended(&client) => failed,
         _ = terminate.recv() => Ok(()),
         _ = signal::ctrl_c() => Ok(()),
     };
     client.close().await;
     Ok(outcome?)
+}
+
+/// Waits until the client has ended, and returns the reason.
+pub(crate) async fn ended(client: &zk_tokio::Client) -> Result<(), zk_tokio::Error> {
+    let mut states = client.states();
+    while states.next().await.is_some() {}
+    client.connected().await
 }
