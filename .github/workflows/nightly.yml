@@ -17,7 +17,7 @@ jobs:
           - sessions commands simulator server-memory
           - mistakes interleavings chaos-mistakes
           - blocked-runtime losses soak chaos
-          - bursts prometheus backups upgrades
+          - bursts prometheus backups credentials upgrades
           - windows 32-bit
           - fuzz
           - mutants

@@ -19,6 +19,8 @@ mod interactive;
 mod prelude;
 #[cfg(unix)]
 mod restoring;
+#[cfg(unix)]
+mod rotating;
 mod security;
 mod server_files;
 #[cfg(unix)]
