@@ -42,8 +42,9 @@ impl ClientCertificates {
     /// Returns the client's chain, and the trusted CAs that have issued a certificate of that chain
     /// or of `server_certificates`. A bundle may contain many other CAs, whose expiry is harmless.
     pub(super) fn in_use<'a>(&'a self, server_certificates: impl Iterator<Item = &'a TbsCertificate>) -> Vec<Expiring> {
+        let chain = self.needed_chain();
         let mut in_use = Vec::new();
-        for (index, certificate) in self.chain.iter().enumerate() {
+        for (index, certificate) in chain.iter().enumerate() {
             let description = match index {
                 0 => "the certificate of this client".to_owned(),
                 _ => format!("the certificate {} in the chain of this client", certificate.subject),
@@ -51,19 +52,31 @@ impl ClientCertificates {
             in_use.push(Expiring { description, expiry: expiry_of(certificate) });
         }
         let mut authorities = Vec::new();
-        for certificate in server_certificates.chain(&self.chain) {
+        for certificate in server_certificates.chain(chain.iter().copied()) {
             // If a bundle has both the old and the renewed certificate of a CA, the latter counts.
             let issuer =
                 self.roots.iter().filter(|root| has_issued(root, certificate)).max_by_key(|root| expiry_of(root));
             // A pinned certificate is its own issuer, and is reported as the server's.
             let Some(issuer) = issuer.filter(|issuer| *issuer != certificate) else { continue };
-            if !authorities.contains(&issuer) && !self.chain.contains(issuer) {
+            if !authorities.contains(&issuer) && !chain.contains(&issuer) {
                 authorities.push(issuer);
                 let description = format!("the trusted CA {}", issuer.subject);
                 in_use.push(Expiring { description, expiry: expiry_of(issuer) });
             }
         }
         in_use
+    }
+
+    /// Returns the client's certificate and its issuers. Its file may also contain unrelated
+    /// certificates, or an issuer's old certificate beside the renewed one.
+    fn needed_chain(&self) -> Vec<&TbsCertificate> {
+        let mut needed = Vec::from_iter(self.chain.first());
+        while let Some(&last) = needed.last().filter(|last| last.issuer != last.subject) {
+            let issuers = self.chain.iter().filter(|other| has_issued(other, last) && !needed.contains(other));
+            let Some(issuer) = issuers.max_by_key(|issuer| expiry_of(issuer)) else { break };
+            needed.push(issuer);
+        }
+        needed
     }
 }
 

@@ -422,6 +422,8 @@ fn expiring_certificates_are_found_in_stores_chains_and_the_ca_in_use() {
     openssl("pkcs12 -export -iter 10 -in soon -inkey soon.key -out soon.p12 -passout pass:".into());
     let text = |name: &str| fs::read_to_string(folder.join(name)).unwrap();
     fs::write(folder.join("chain"), text("client") + &text("middle")).unwrap();
+    openssl("req -x509 -key middle.key -out renewed -subj /CN=middle -days 100 -CA root -CAkey root.key".into());
+    fs::write(folder.join("padded"), ["client", "middle", "renewed", "namesake"].map(text).concat()).unwrap();
     fs::write(folder.join("bundle"), text("old-root") + &text("namesake") + &text("root")).unwrap();
     fs::write(folder.join("stale"), text("old-root")).unwrap();
     let mut identity = Authority::new("unused").issue(["unused"]);
@@ -432,6 +434,7 @@ fn expiring_certificates_are_found_in_stores_chains_and_the_ca_in_use() {
 
     for (options, expected) in [
         ("--tls-ca @/bundle", None),
+        ("--tls-ca @/root --tls-cert @/padded --tls-key @/client.key", None),
         ("--tls-ca @/stale", Some("the trusted CA CN=root")),
         ("--tls-trust-store @/stale", Some("the trusted CA CN=root")),
         ("--tls-ca @/root --tls-cert @/soon --tls-key @/soon.key", Some("the certificate of this client")),
