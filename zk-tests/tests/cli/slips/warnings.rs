@@ -256,6 +256,9 @@ fn mirror_warns_of_data_versions_that_the_copies_lack() {
     assert_eq!(zk.ok("mirror --dry-run /from /to"), "");
     zk.run_words(&["set", "/to/id", ""]).ok();
     assert!(!warns(""));
+    // One write of the mirror follows one write of the source.
+    zk.ok("set /from/id new");
+    assert!(!warns(""));
 
     zk.ok("rm -r /to");
     assert!(warns("--dry-run"));
