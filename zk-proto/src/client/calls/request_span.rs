@@ -83,6 +83,7 @@ mod on {
 
     /// Returns whether a failure of this caller's request could be logged, so that its paths must
     /// be copied.
+    #[inline]
     fn needs_error_context(caller: Caller) -> bool {
         // A recipe's call may warn, but its background task logs only at the debug level.
         match caller {

@@ -26,7 +26,10 @@ impl<T, W: Clone> Session<T, W> {
         let limits = &self.config.limits;
         let queue = &mut self.send_queue;
         if queue.retained_bytes() <= limits.backlog_bytes && queue.len() < limits.backlog_requests {
-            queue.overflow = None;
+            // Without this check, every request would call the destructor.
+            if queue.overflow.is_some() {
+                queue.overflow = None;
+            }
             return;
         }
         let first = RequestId(self.last_request_id + 1);
