@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::{Call, CallError, Client, Error, ErrorContext, Sleep},
+    client::{Call, CallError, Client, Error, Sleep, for_recipes::ErrorContext},
     code::{ErrorCode, OpCode},
     record::Stat,
     request::{Create2, Delete, InvalidRequest, Request, SetData, Version},

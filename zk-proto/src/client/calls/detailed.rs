@@ -95,10 +95,10 @@ impl<'a, R: Request, T> Call<'a, R, T> {
 /// request is dropped once it is encoded.
 #[derive(Debug)]
 pub(crate) struct ErrorContext {
-    operation: OpCode,
-    root: Chroot,
+    pub(super) operation: OpCode,
+    pub(super) root: Chroot,
     /// Each path that the request names, with its operation. A `multi` has one per operation.
-    nodes: Vec<(OpCode, String)>,
+    pub(super) nodes: Vec<(OpCode, String)>,
 }
 
 impl ErrorContext {
@@ -106,11 +106,6 @@ impl ErrorContext {
         let mut nodes = Vec::new();
         request.named_nodes(&mut |operation, path| nodes.push((operation, path.into())));
         Self { operation: request.op(), root: root.clone(), nodes }
-    }
-
-    #[cfg(feature = "recipes")]
-    pub(crate) fn of_node(operation: OpCode, path: &str, root: &Chroot) -> Self {
-        Self { operation, root: root.clone(), nodes: vec![(operation, path.into())] }
     }
 
     /// Awaits `call`, and adds the operation and the path to its error.

@@ -11,6 +11,8 @@ mod operations;
 pub(super) mod call;
 pub(super) mod call_future;
 pub(super) mod detailed;
+#[cfg(feature = "recipes")]
+mod for_recipes;
 mod multi;
 mod request_span;
 pub(super) mod response;

@@ -23,7 +23,6 @@ use crate::{
     code::ErrorCode,
     path,
     request::{Multi, Op, OpResult},
-    session::WriteKind,
 };
 pub use batcher::WriteBatcher;
 
@@ -299,7 +298,7 @@ impl Writer {
     fn multi<'a>(&'a self, ops: &[Op<'a>]) -> Call<'a, Multi<'a>, Vec<OpResult>> {
         // `Program` treats this like the application's own writes. If an earlier write loses its
         // reply while this one is in the send queue, this one fails too.
-        let call = self.client.multi().write_kind(WriteKind::Program).ops(ops.iter().cloned());
+        let call = self.client.multi().program_write().ops(ops.iter().cloned());
         match self.timeout {
             Some(limit) => call.timeout(limit),
             None => call,

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::{Client, Error, NodeReservation},
+    client::{Client, Error, for_recipes::NodeReservation},
     code::ErrorCode,
 };
 

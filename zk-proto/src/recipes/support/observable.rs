@@ -16,7 +16,7 @@ use std::{
 };
 
 use super::wakers::{Wait, Wakers};
-use crate::client::{Client, EndHook};
+use crate::client::{Client, for_recipes::EndHook};
 
 /// What a background task knows about the server.
 pub(crate) trait Status {

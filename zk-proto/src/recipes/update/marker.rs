@@ -20,7 +20,6 @@ use crate::{
         session::{exists_after_sync, retry_in_session},
     },
     record::Acl,
-    request::{Create2, Op},
 };
 
 /// The data of a marker that `block_late_write` creates. A transaction's own marker is empty.
@@ -34,10 +33,6 @@ pub(super) fn new_guard(client: &Client, session: SessionId, target: &str) -> Ow
     // The node does not exist yet. When dropped, this guard searches `parent` for the name, and
     // deletes the node if the transaction has created it.
     OwnNode::before_create(client, session, path, NodeToDelete::ByUniquePrefix { parent, prefix: name })
-}
-
-pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> {
-    Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
 }
 
 /// Blocks an unanswered transaction that a stalled server may still apply. This function creates

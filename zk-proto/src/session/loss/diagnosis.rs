@@ -145,7 +145,6 @@ impl Silence {
 }
 
 /// Returns whether an event loop that ran `late` explains most of the `silence`.
-#[cfg(feature = "recipes")]
 pub(in crate::session) fn is_program_stalled(late: Duration, silence: Duration, timeout: Duration) -> bool {
     Silence { awake: silence, late, asleep: Duration::ZERO, timeout }.blame_stalled_program().is_some()
 }

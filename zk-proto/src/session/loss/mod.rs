@@ -18,7 +18,6 @@ use core::time::Duration;
 use super::DisconnectReason;
 use crate::{Delivery, Instant, LinkId, Server, Stage};
 
-#[cfg(feature = "recipes")]
 pub(super) use diagnosis::is_program_stalled;
 pub(super) use history::{History, MIN_LATENESS};
 pub use report::{LossCause, Observation, SessionReport};

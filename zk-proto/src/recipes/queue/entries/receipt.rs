@@ -13,15 +13,14 @@ use super::put_back::{DeletedEntry, PutBack};
 use crate::{
     SessionId,
     client::{Client, Error},
-    code::CreateMode,
     recipes::support::{
-        cleanup::{child, create_removable, remove_in_background},
+        cleanup::{child, remove_in_background},
         late_nodes::RepeatIfRecreated,
         lost_write::LateWriteTracker,
         node_to_delete::NodeToDelete,
         session::exists_after_sync,
     },
-    request::{Create2, Op},
+    request::Op,
 };
 
 #[derive(Debug)]
@@ -69,7 +68,7 @@ impl Receipt {
     /// Creates the receipt. Receipts pile up if the ACL forbids deletes, so where that is a risk,
     /// the operations also test a delete.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
-        create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
+        self.client.receipt_ops(&self.path, None)
     }
 
     /// Returns whether the transaction was applied, after its reply was lost.

@@ -8,8 +8,11 @@
 
 use core::time::Duration;
 
-use super::{Client, Sleep, state::timers::When};
-use crate::{Config, session::State};
+use crate::{
+    Config,
+    client::{Client, Sleep, state::timers::When},
+    session::State,
+};
 
 /// The shortest interval, so that a mistaken setting does not flood the server.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

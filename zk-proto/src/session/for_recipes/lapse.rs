@@ -9,14 +9,13 @@
 //! connection. So while the client is connected, it caps the margin at half the timeout. Guards
 //! then lapse at 5 s, the `connected_lapse_deadline`.
 
-use super::Session;
-#[cfg(feature = "recipes")]
-use super::State;
-use crate::Instant;
+use crate::{
+    Instant,
+    session::{Lapse, Session, State, loss::is_program_stalled},
+};
 
 impl<T, W: Clone> Session<T, W> {
     /// Returns when guards lapse in the current state, or `None` before the first confirmation.
-    #[cfg(feature = "recipes")]
     pub(crate) fn lapse_deadline(&self) -> Option<Instant> {
         match self.state() {
             State::Suspended { .. } | State::PresumedLost => self.valid_until(),
@@ -29,7 +28,6 @@ impl<T, W: Clone> Session<T, W> {
         self.liveness.connected_lapse_deadline()
     }
 
-    #[cfg(feature = "recipes")]
     pub(crate) fn is_confirmation_too_old(&self, now: Instant) -> bool {
         self.connected_lapse_deadline().is_some_and(|deadline| deadline <= now)
     }
@@ -39,7 +37,6 @@ impl<T, W: Clone> Session<T, W> {
     /// Suppose that the session is suspended with a `valid_until` of 9 s. A handshake at 8 s
     /// confirms it, but authentication takes until 10 s. Guards still end at 9 s, so they must not
     /// report the later time.
-    #[cfg(feature = "recipes")]
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {
             State::Suspended { valid_until, .. } => Some(*valid_until),
@@ -48,15 +45,13 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns the send time of the latest request whose reply confirmed the session.
-    #[cfg(feature = "recipes")]
     pub(crate) fn last_confirmed(&self) -> Option<Instant> {
         self.liveness.confirmed()
     }
 
     /// Returns why the session is not confirmed at `now`, which may be later than the last time
     /// that the driver passed in.
-    #[cfg(feature = "recipes")]
-    pub(crate) fn lapse_cause(&self, now: Instant) -> super::Lapse {
+    pub(crate) fn lapse_cause(&self, now: Instant) -> Lapse {
         let confirmed = self.last_confirmed().unwrap_or(now);
         // A driver that runs late sends its heartbeats late. If that explains most of the silence,
         // blame the program.
@@ -64,7 +59,20 @@ impl<T, W: Clone> Session<T, W> {
         let current_lateness = self.driver_lateness(now);
         let total_lateness = past_lateness + current_lateness;
         let silence = now.saturating_since(confirmed);
-        let is_stalled = super::loss::is_program_stalled(total_lateness, silence, self.timeout());
-        if is_stalled { super::Lapse::Late } else { self.liveness.why_unconfirmed() }
+        let is_stalled = is_program_stalled(total_lateness, silence, self.timeout());
+        if is_stalled { Lapse::Late } else { self.liveness.why_unconfirmed() }
+    }
+
+    /// Sets whether a lock or leadership is held.
+    pub(crate) fn set_has_guards(&mut self, has_guards: bool) {
+        self.liveness.has_guards = has_guards;
+    }
+
+    /// Notes that all guards have lapsed, so that the session no longer has any.
+    pub(crate) fn handle_lapse(&mut self) {
+        let had_guards = core::mem::take(&mut self.liveness.has_guards);
+        if let Some(contact) = self.liveness.contact_mut() {
+            contact.has_lost_guards |= had_guards;
+        }
     }
 }

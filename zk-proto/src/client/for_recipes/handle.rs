@@ -1,17 +1,20 @@
-//! What recipes need from a [`Client`]: its settings and counters, the size limits for their
-//! transactions, and the means to recover from a write whose reply is lost.
+//! What recipes need from a [`Client`]: its settings and counters, and the size limits for their
+//! transactions.
 
 use core::{future::Future, time::Duration};
 use std::sync::Arc;
 
-use super::{Client, Error, handle::Caller, state::shared::RefKind};
 use crate::{
+    Chroot,
     acl::DefaultAcl,
-    code::CreateMode,
-    session::{
-        End, SubmitErrorKind,
-        late_writes::{Stall, WriteMark},
+    client::{
+        Background, Client, Error,
+        handle::Caller,
+        state::shared::{RefKind, SessionRef, Shared},
     },
+    code::CreateMode,
+    hash::HashKey,
+    session::{End, SubmitErrorKind},
 };
 
 /// How long the client stops combining writes into transactions after such a batch was lost in a
@@ -42,19 +45,30 @@ impl Client {
         Self { caller, ..self.clone() }
     }
 
+    /// Returns a client of the same session without a chroot.
+    pub(crate) fn without_chroot(&self) -> Self {
+        Self { root: Chroot::default(), ..self.clone() }
+    }
+
+    /// Returns the error that a new request would get if the client is closing or has ended.
+    pub(crate) fn ensure_open(&self) -> Result<(), Error> {
+        Ok(self.session_ref.shared.lock().check_accepts_requests(self.session_ref.kind)?)
+    }
+
+    /// Fills `bytes` from the client's seeded random generator.
+    pub(crate) fn fill_random(&self, bytes: &mut [u8]) {
+        self.session_ref.shared.lock().session.fill_random(bytes);
+    }
+
+    /// Returns the secret key for hash tables of paths, so that other clients cannot choose paths
+    /// that collide.
+    pub(crate) fn hash_key(&self) -> HashKey {
+        self.session_ref.shared.lock().session.hash_key()
+    }
+
     /// Returns a number that each call of `set_servers` increments.
     pub(crate) fn server_list_version(&self) -> u64 {
         self.session_ref.shared.lock().server_list_version
-    }
-
-    /// Returns whether a burst of requests is waiting to be sent.
-    pub(crate) fn has_long_send_queue(&self) -> bool {
-        self.session_ref.shared.lock().session.has_long_send_queue()
-    }
-
-    /// Returns whether the session has so many ephemeral nodes that it should keep no unneeded one.
-    pub(crate) fn has_many_ephemerals(&self) -> bool {
-        self.session_ref.shared.lock().session.has_many_ephemerals()
     }
 
     pub(crate) fn has_tls(&self) -> bool {
@@ -149,38 +163,16 @@ impl Client {
         state.recipes.batch_lost_at = Some(state.now());
     }
 
-    /// Marks the start of a write. If the reply is lost, pass the mark to
-    /// [`stall_since`](Self::stall_since). Only the module `lost_write` may call either.
-    pub(crate) fn write_mark(&self) -> WriteMark {
-        self.session_ref.shared.lock().session.write_mark()
-    }
-
-    /// Returns the latest server stall that may have delayed a write made since `mark`. A stalled
-    /// server can still apply the write after the client has disconnected from it.
-    pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
-        self.session_ref.shared.lock().session.stall_since(mark)
-    }
-
-    /// Returns whether any caller got a successful reply to the create of this ephemeral node. If
-    /// so, the node does not come from a lost write that a stalled server has delivered late.
-    pub(crate) fn has_created(&self, path: &str, czxid: crate::Zxid) -> bool {
-        self.session_ref.shared.lock().session.has_created(&self.root.to_server(path), czxid)
-    }
-
-    /// If the session's ephemeral nodes pile up, deletes a receipt ahead of the queued requests.
-    ///
-    /// The recipe must still send its own delete: this one may be skipped, and is never resent.
-    pub(crate) fn delete_receipt_early(&self, path: &str) {
-        self.session_ref.shared.with(|state, wakes| {
-            if state.session.wants_early_deletes() {
-                state.session.delete_receipt_early(&self.root().to_server(path));
-                state.wake_driver(wakes);
-            }
-        });
-    }
-
     /// Counts a write that a recipe cannot retry, because the program has asked to close.
     pub(crate) fn count_abandoned_write(&self) {
         self.session_ref.shared.lock().session.count_abandoned_write();
+    }
+}
+
+impl Background {
+    /// Returns a client without a chroot, for a task that all recipes share.
+    pub(super) fn for_recipes(shared: Arc<Shared>) -> Self {
+        let session_ref = Arc::new(SessionRef { shared, kind: RefKind::Background, request_timeout: None });
+        Self(Client { caller: Caller::RecipeTask, ..Client::new(session_ref, Chroot::default()) })
     }
 }

@@ -10,20 +10,22 @@
 //! runs its timers. A lapse stays recorded when a newer confirmation arrives: the program may
 //! already have acted on the loss, and the guard's task may run only after the reconnect.
 //!
-//! This needs the runtime's [clock](super::Driver::set_clock). Without it, nothing is recorded, and
-//! a guard learns of the lapse only from its task, which waits in `sleep_until_lapse`.
+//! This needs the runtime's [clock](crate::client::Driver::set_clock). Without it, nothing is
+//! recorded, and a guard learns of the lapse only from its task, which waits in
+//! `sleep_until_lapse`.
 //!
 //! A guard ignores lapses from before it was acquired. For that, its task passes
 //! `confirmed_when_held`: the time of the latest confirmation when the guard became held.
 
 use core::fmt;
 
-use super::{
-    Client, Sleep,
-    state::{ClientState, timers::When},
-};
 use crate::{
     Instant, SessionId,
+    client::{
+        Client, Sleep,
+        priority::Priority,
+        state::{ClientState, Clock, timers::When},
+    },
     session::{Lapse, State},
 };
 
@@ -54,6 +56,10 @@ impl Validity {
 }
 
 impl Client {
+    pub(crate) fn with_lock_holder_priority(&self) -> Self {
+        Self { priority: Priority::LockHolder, ..self.clone() }
+    }
+
     /// Records a lapse if one is due by the runtime's clock, and returns a snapshot of the session.
     pub(crate) fn check_validity(&self) -> Validity {
         let mut state = self.session_ref.shared.lock();
@@ -125,11 +131,41 @@ impl Client {
 }
 
 impl ClientState {
+    /// Returns the former clock, which the caller must drop after it has released the lock.
+    pub(in crate::client) fn replace_guard_clock(&mut self, clock: Option<Clock>) -> Option<Clock> {
+        core::mem::replace(&mut self.recipes.lapses.clock, clock)
+    }
+
+    /// Tells the session whether guards exist. If so, it disconnects from a silent server sooner,
+    /// to reconnect before they lapse.
+    pub(in crate::client) fn update_session_has_guards(&mut self) {
+        self.session.set_has_guards(self.timers.has_lapse_timers());
+    }
+
+    /// Returns when the guards lapse unless another reply confirms the session, or `None` without
+    /// guards. If the session was never confirmed, they lapse at once.
+    #[inline]
+    pub(in crate::client) fn guard_deadline(&self) -> Option<Instant> {
+        self.timers.has_lapse_timers().then(|| self.session.connected_lapse_deadline().unwrap_or(self.now()))
+    }
+
+    /// Makes the lapse timers due if the guards lapse now. Call it before any other timer fires.
+    #[inline]
+    pub(in crate::client) fn handle_guard_timeout(&mut self) {
+        // If the guards lapse now, record the cause, such as a throttling server. This must come
+        // first: the session may disconnect next, which would hide that cause.
+        self.record_lapse_before_timers();
+        if self.guard_deadline().is_some_and(|at| at <= self.now()) {
+            self.timers.make_lapse_timers_due(self.now());
+            self.session.handle_lapse();
+        }
+    }
+
     /// Records a lapse that is due at the time of the driver's current turn.
     ///
     /// Must run after the driver has read its sockets, so that a waiting reply still prevents the
     /// lapse. Must run before the session's timers, whose reconnect would hide the lapse's cause.
-    pub(super) fn record_lapse_before_timers(&mut self) {
+    fn record_lapse_before_timers(&mut self) {
         // Each guard's background task holds a lapse timer.
         let has_guards = self.timers.has_lapse_timers();
         let has_clock = self.recipes.lapses.clock.is_some();
@@ -163,7 +199,7 @@ impl ClientState {
 pub(super) struct Lapses {
     /// Returns the current time. Without it, the client only knows the time of the driver's last
     /// run.
-    pub(super) clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>,
+    clock: Option<Clock>,
     /// The time of the confirmation (100 s in the example), not of its lapse.
     last_lapsed_confirmation: Option<Instant>,
     /// Why no newer confirmation arrived in time.

@@ -6,7 +6,7 @@
 //!
 //! If a program submits 20,000 writes with a receipt at once, the first delete waits behind all of
 //! them. That is dangerous: the transaction that ends a session lists all its ephemeral nodes, and
-//! some 12,000 receipts make it too large (see `ephemerals`).
+//! too many receipts make it too large (see `ephemerals`).
 //!
 //! So a session with many ephemeral nodes deletes each further receipt itself, as soon as it has
 //! the reply, and ahead of all queued requests. This also works while the session closes, and while
@@ -20,15 +20,18 @@
 
 use bytes::Bytes;
 
-use super::entry::{Internal, WriteKind};
 use crate::{
     code::{ErrorCode, OpCode},
-    session::{Session, ephemerals::created_paths, link::phase::Phase},
+    session::{
+        Session,
+        ephemerals::created_paths,
+        link::phase::Phase,
+        requests::{
+            entry::{Internal, WriteKind},
+            window::MAX_RECEIPTS_IN_FLIGHT,
+        },
+    },
 };
-
-/// How many writes with a receipt may be in flight. A server works on about as many requests at a
-/// time (`globalOutstandingLimit`).
-pub(super) const MAX_RECEIPTS_IN_FLIGHT: usize = 1024;
 
 const ANY_VERSION: i32 = -1;
 
@@ -37,13 +40,11 @@ impl<T, W: Clone> Session<T, W> {
     ///
     /// If an ACL allows creates but forbids deletes, a burst would leave all its receipts behind.
     /// So each transaction then creates, deletes and recreates its receipt, which that ACL refuses.
-    #[cfg(feature = "recipes")]
     pub(crate) fn has_long_send_queue(&self) -> bool {
         self.send_queue.len() > MAX_RECEIPTS_IN_FLIGHT
     }
 
     /// Returns whether the session has so many ephemeral nodes that it should keep no unneeded one.
-    #[cfg(feature = "recipes")]
     pub(crate) fn has_many_ephemerals(&self) -> bool {
         self.ephemerals.are_many()
     }
@@ -52,12 +53,12 @@ impl<T, W: Clone> Session<T, W> {
     /// recipe still waits for the reply. A recipe that has stopped waiting never sees the reply,
     /// and may need the receipt to learn the outcome.
     #[cold]
-    pub(super) fn handle_receipt_reply(&mut self, error: ErrorCode, body: &Bytes) {
+    pub(in crate::session) fn handle_receipt_reply(&mut self, error: ErrorCode, body: &Bytes) {
         if !self.wants_early_deletes() {
             return;
         }
         let Some(mut path_per_op) = created_paths(OpCode::Multi, error, body) else { return };
-        // The last operation has created the receipt.
+        // Only `Call::end_with_receipt` makes writes of this kind, so the receipt is the last node.
         if let Some(path) = path_per_op.pop().flatten() {
             self.delete_receipt_early(&path);
         }
@@ -80,9 +81,7 @@ impl<T, W: Clone> Session<T, W> {
         });
         // If a disconnect fails a write of the default kind, `Program`, the program's later writes
         // fail too, to keep them in order. This delete must not have that effect.
-        if let Some(delete) = self.send_queue.entries.back_mut() {
-            delete.write_kind = WriteKind::Recipe;
-        }
-        self.send_queue.prioritize_last();
+        self.set_write_kind_of_last(WriteKind::Recipe);
+        self.prioritize_last();
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, task::Waker};
 
-use super::{
+use crate::client::{
     Client,
     state::{shared::Shared, slots::Key},
 };

@@ -10,8 +10,7 @@
 
 use std::sync::Arc;
 
-use super::Client;
-use crate::session::RECENT_BYTES;
+use crate::{client::Client, session::for_recipes::RECENT_BYTES};
 
 /// The maximum number of distinct reads in a bundle.
 const MAX_READS_PER_BUNDLE: usize = 256;

@@ -20,11 +20,14 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::{
-    Background, Client,
-    state::{shared::Shared, task_queue::BoxedTask},
+use crate::{
+    SessionId, Zxid,
+    client::{
+        Background, Client,
+        state::{shared::Shared, task_queue::BoxedTask},
+    },
+    hash::HashKey,
 };
-use crate::{SessionId, Zxid, hash::HashKey};
 
 /// How many entries `NodeLedger::places` keeps. The least recently used entry is dropped, and the
 /// search then misses the orphans at its path.

@@ -4,8 +4,10 @@
 use core::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use std::sync::Arc;
 
-use super::{Client, Error, state::shared::Shared};
-use crate::Instant;
+use crate::{
+    Instant,
+    client::{Client, Error, state::shared::Shared},
+};
 
 impl Client {
     pub(crate) fn has_undeleted_nodes(&self) -> bool {

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::Client;
+use crate::client::Client;
 
 /// At most one value of each type. Weak to avoid a cycle, because a value may contain a client.
 #[derive(Debug, Default)]

@@ -15,8 +15,10 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use super::{Session, error::DisconnectReason, link::phase::Phase};
-use crate::Instant;
+use crate::{
+    Instant, Zxid,
+    session::{Session, error::DisconnectReason, link::phase::Phase},
+};
 
 /// How long the background clean-up of lost writes assumes that a stall can last. A large
 /// `late_write_wait` extends this time.
@@ -44,7 +46,7 @@ pub(crate) struct Stall {
 }
 
 #[derive(Debug)]
-pub(super) struct LateWrites {
+pub(in crate::session) struct LateWrites {
     /// The latest link that was lost with writes in flight.
     last: LostLink,
     /// The latest such link after which the client abandoned a handshake. Its writes may land.
@@ -74,6 +76,12 @@ impl<T, W: Clone> Session<T, W> {
         Some(Stall { usual_end: link.at + self.config.late_write_wait, latest_end: link.at + self.longest_stall() })
     }
 
+    /// Returns whether the session got the reply to the create of this ephemeral node. `path`
+    /// includes the chroot, and `created` is the node's `czxid`.
+    pub(crate) fn has_created(&self, path: &str, created: Zxid) -> bool {
+        self.ephemerals.has_created(path, created, self.watches.hash_key)
+    }
+
     /// Returns the stall that the background clean-up assumes. It delays no caller, so it can
     /// afford twice `late_write_wait`.
     fn longest_stall(&self) -> Duration {
@@ -81,7 +89,10 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Records what the current link leaves unanswered, just before it is dropped.
-    pub(super) fn track_late_writes(&mut self, cause: &DisconnectReason) {
+    pub(in crate::session) fn track_late_writes(&mut self, cause: &DisconnectReason) {
+        if !cfg!(feature = "recipes") {
+            return;
+        }
         if matches!(&self.phase, Phase::Ready(ready) if ready.in_flight.iter().any(|entry| entry.is_write())) {
             self.record_lost_writes();
         } else if self.abandons_handshake(cause) {

@@ -1,0 +1,35 @@
+//! What the client does for recipes. Without the feature `recipes`, `without_recipes.rs` replaces
+//! this module. That file lists everything that the rest of the client calls here.
+//!
+//! | module | need |
+//! |---|---|
+//! | [`validity`] | whether a guard is valid, and the priority of its reads |
+//! | [`receipts`] | transactions that prove that they were applied |
+//! | [`late_writes`] | whether a lost write can still be applied |
+//! | [`node_ledger`] | which ephemeral nodes are in use, and which are orphans |
+//! | [`recheck_timers`], [`refusals`], [`window_share`] | limits that all recipes of a client share |
+//! | [`handle`], [`end_hook`], [`shared_values`] | the client's settings, counters and lifetime |
+//! | [`recipe_state`] | the state of these modules |
+//!
+//! `calls::for_recipes` has the options of a single call. A few methods of `Watcher` and `States`
+//! stay beside the private fields that they use.
+
+mod end_hook;
+mod handle;
+mod late_writes;
+mod node_ledger;
+mod receipts;
+mod recheck_timers;
+mod recipe_state;
+mod refusals;
+mod shared_values;
+mod validity;
+mod window_share;
+
+pub(crate) use super::calls::detailed::ErrorContext;
+pub(crate) use end_hook::EndHook;
+pub(crate) use node_ledger::{NodeLedger, NodeReservation, Ownership, Place, SearchScope};
+pub(super) use recipe_state::RecipeState;
+pub(crate) use refusals::UndeletedNode;
+pub(crate) use validity::Validity;
+pub(crate) use window_share::WindowShare;

@@ -1,0 +1,36 @@
+//! What the session does for recipes. A session without recipes needs none of it.
+//!
+//! | module | need | the rest of the session calls |
+//! |---|---|---|
+//! | [`lapse`] | until when a guard is valid | nothing |
+//! | [`receipts`] | receipts must not pile up | `handle_receipt_reply`, on a reply |
+//! | [`late_writes`] | whether a lost write can still be applied | `track_late_writes`, on a disconnect |
+//!
+//! Recipes reach these modules through `client::for_recipes`.
+
+mod lapse;
+pub(crate) mod late_writes;
+mod receipts;
+
+use super::{Session, link::auth::Auth, requests::window};
+use crate::hash::HashKey;
+
+pub(crate) const RECENT_BYTES: usize = window::RECENT_BYTES;
+
+impl<T, W: Clone> Session<T, W> {
+    pub(crate) fn hash_key(&self) -> HashKey {
+        self.watches.hash_key
+    }
+
+    /// Returns `(max_request_bytes, id_bytes)`. `id_bytes` estimates how much an ACL grows when the
+    /// server replaces an `auth` entry with the identities of this session.
+    pub(crate) fn write_sizes(&self) -> (usize, usize) {
+        let id_bytes = self.auths.iter().map(Auth::id_bytes).sum();
+        (self.config.limits.send_frame_bytes, id_bytes)
+    }
+
+    /// Counts a write that a recipe has given up. The session may have ended by now.
+    pub(crate) fn count_abandoned_write(&mut self) {
+        self.stats.abandoned_writes += 1;
+    }
+}
