@@ -1,13 +1,15 @@
 //! Tests of [`drive`], the library's event loop, on a fake [`Network`].
 //!
 //! `driving` tests its reads, writes and wake-ups, `dialling` how it picks an address, `dns_srv`
-//! how it follows SRV records, and `losses` what it reports when connections fail.
+//! how it follows SRV records, `losses` what it reports when connections fail, and `lock_outages`
+//! which outages a lock survives.
 
 mod balancers;
 mod dialling;
 #[cfg(feature = "dns-srv")]
 mod dns_srv;
 mod driving;
+mod lock_outages;
 mod losses;
 
 use zk_proto::client::drive;

@@ -117,10 +117,15 @@ pub(crate) fn address(text: &str) -> SocketAddr {
 impl Network {
     /// Creates a network on which names resolve to these addresses, which all answer.
     pub(crate) fn new(names: &[(&str, &[&str])]) -> Self {
+        Self::with_max_timeout(names, TIMEOUT)
+    }
+
+    /// As `new`, with servers that grant up to this session timeout.
+    pub(crate) fn with_max_timeout(names: &[(&str, &[&str])], max_timeout: Duration) -> Self {
         let names = names.iter().map(|(name, list)| ((*name).to_owned(), list.iter().map(|a| address(a)).collect()));
         let state = State { names: names.collect(), ..State::default() };
         let mut options = Options::default();
-        options.max_session_timeout = Some(TIMEOUT);
+        options.max_session_timeout = Some(max_timeout);
         Self { state: Rc::new(state.into()), server: Rc::new(JournaledServer::new(options).into()) }
     }
 
