@@ -53,9 +53,9 @@ fn acquire(driven: &mut DrivenClient) -> LockGuard {
     }
 }
 
-/// Returns whether the lock is held after an outage of all `servers`. The seed also decides when
+/// Returns a holder at the moment when an outage of all `servers` ends. The seed also decides when
 /// the outage begins: seeds 0 to 25 cover the 1.25 s between two of the holder's `sync` requests.
-fn survives(outage: Outage, length: Duration, servers: &str, seed: u8) -> bool {
+fn hold_through(outage: Outage, length: Duration, servers: &str, seed: u8) -> (DrivenClient, LockGuard) {
     let names = [("h1", &ADDRESSES[..1]), ("h2", &ADDRESSES[1..2]), ("h3", &ADDRESSES[2..])];
     let net = Network::with_max_timeout(&names, 40 * SECOND);
     net.set_listener(&[BLACK_HOLE], Listener::Unreachable);
@@ -75,10 +75,7 @@ fn survives(outage: Outage, length: Duration, servers: &str, seed: u8) -> bool {
         }
     }
     net.set_listener(&ADDRESSES, Listener::Answering);
-
-    // Go past the time at which the guard would lapse.
-    advance_in_steps(&mut driven, (8 * SECOND).saturating_sub(length));
-    guard.status() == LockStatus::Held
+    (driven, guard)
 }
 
 #[test]
@@ -86,7 +83,12 @@ fn a_lock_survives_an_outage_of_five_seconds() {
     for outage in OUTAGES {
         for servers in ["h1", "h1,h2,h3"] {
             for seed in 0..=25 {
-                assert!(survives(outage, 5 * SECOND, servers, seed), "{} of {servers}, seed {seed}", outage.name);
+                let (mut driven, guard) = hold_through(outage, 5 * SECOND, servers, seed);
+
+                // Go past the time at which the guard would lapse.
+                advance_in_steps(&mut driven, 3 * SECOND);
+
+                assert_eq!(guard.status(), LockStatus::Held, "{} of {servers}, seed {seed}", outage.name);
             }
         }
     }
@@ -96,7 +98,9 @@ fn a_lock_survives_an_outage_of_five_seconds() {
 fn a_lock_is_lost_after_an_outage_of_seven_and_a_half_seconds() {
     for outage in OUTAGES {
         for seed in [0, 12, 25] {
-            assert!(!survives(outage, SECOND * 15 / 2, "h1,h2,h3", seed), "{}, seed {seed}", outage.name);
+            let (_driven, guard) = hold_through(outage, SECOND * 15 / 2, "h1,h2,h3", seed);
+
+            assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{}, seed {seed}", outage.name);
         }
     }
 }
