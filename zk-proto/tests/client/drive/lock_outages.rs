@@ -36,12 +36,6 @@ const OUTAGES: [Outage; 6] = [
     Outage { name: "lost connections", listener: Listener::Unreachable, connections: Connections::StaySilent },
 ];
 
-fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
-    for _ in 0..time.as_millis() / STEP.as_millis() {
-        driven.advance(STEP);
-    }
-}
-
 fn acquire(driven: &mut DrivenClient) -> LockGuard {
     let lock = Lock::new(&driven.client, "/l").unwrap();
     let mut acquiring = ManualTask::new(lock.acquire());
@@ -62,13 +56,13 @@ fn hold_through(outage: Outage, length: Duration, servers: &str, seed: u8) -> (D
     let mut driven = DrivenClient::seeded(net.clone(), Config::new(servers.parse().unwrap()), seed);
     let guard = acquire(&mut driven);
     let offset = Duration::from_millis((u64::from(seed) * 50).saturating_sub(10));
-    advance_in_steps(&mut driven, SECOND * 5 / 2 + offset);
+    driven.advance_in_steps(SECOND * 5 / 2 + offset, STEP);
 
     net.set_listener(&ADDRESSES, outage.listener);
     if let Connections::Closed = outage.connections {
         net.socket(0).borrow_mut().is_closed_by_server = true;
     }
-    advance_in_steps(&mut driven, length);
+    driven.advance_in_steps(length, STEP);
     if let Connections::StaySilent = outage.connections {
         for socket in &net.state().sockets {
             socket.borrow_mut().address = Some(address(BLACK_HOLE));
@@ -86,7 +80,7 @@ fn a_lock_survives_an_outage_of_five_seconds() {
                 let (mut driven, guard) = hold_through(outage, 5 * SECOND, servers, seed);
 
                 // Go past the time at which the guard would lapse.
-                advance_in_steps(&mut driven, 3 * SECOND);
+                driven.advance_in_steps(3 * SECOND, STEP);
 
                 assert_eq!(guard.status(), LockStatus::Held, "{} of {servers}, seed {seed}", outage.name);
             }

@@ -120,17 +120,11 @@ fn config() -> Config {
     Config::new("h1,h2,h3".parse().unwrap())
 }
 
-fn advance_in_steps(driven: &mut DrivenClient, time: Duration) {
-    for _ in 0..time.as_millis() / STEP.as_millis() {
-        driven.advance(STEP);
-    }
-}
-
 /// Closes the client's first and only connection. Then lets the client try to reconnect for 3 s, a
 /// third of the session timeout.
 fn begin_outage(driven: &mut DrivenClient) {
     driven.net.socket(0).borrow_mut().is_closed_by_server = true;
-    advance_in_steps(driven, TIMEOUT / 3);
+    driven.advance_in_steps(TIMEOUT / 3, STEP);
 }
 
 fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
@@ -183,7 +177,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     begin_outage(&mut driven);
     // Extend the outage from 3 s to 7.4 s, which the session survives. A real election of that
     // length (over three quarters of the 9 s timeout) would be reported as too long.
-    advance_in_steps(&mut driven, Duration::from_millis(4_400));
+    driven.advance_in_steps(Duration::from_millis(4_400), STEP);
 
     driven.net.set_listener(&ADDRESSES, Listener::Answering);
     driven.run_until_connected();

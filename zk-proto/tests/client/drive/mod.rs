@@ -87,6 +87,12 @@ impl DrivenClient {
         self.run_until_idle();
     }
 
+    fn advance_in_steps(&mut self, duration: Duration, step: Duration) {
+        for _ in 0..duration.as_millis() / step.as_millis() {
+            self.advance(step);
+        }
+    }
+
     /// Lets time pass until the client is connected. Returns how long that took.
     fn run_until_connected(&mut self) -> Duration {
         for step in 0..MAX_STEPS {
