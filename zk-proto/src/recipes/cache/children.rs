@@ -138,6 +138,9 @@ impl ChildrenCache {
     /// Waits until the cache has read all children, initially or again after a reconnect, and
     /// returns the view.
     ///
+    /// Otherwise it returns at once, so the view may lack the latest writes, even this client's
+    /// own. [`caught_up`](Self::caught_up) waits for them.
+    ///
     /// The view is a snapshot: keep the cache to get later ones. This method is cancel safe.
     ///
     /// # Errors
@@ -147,7 +150,17 @@ impl ChildrenCache {
     /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.shared.synced(&self.0.client, &self.0.retry_trigger).await?))
+        Ok(self.view(self.0.synced().await?))
+    }
+
+    /// Returns a view that shows every write that any client had completed before this call.
+    /// See [`TreeCache::caught_up`](super::TreeCache::caught_up). This method is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// As [`synced`](Self::synced), and on a read-only server.
+    pub async fn caught_up(&self) -> Result<ChildrenView, Error> {
+        Ok(self.view(self.0.caught_up().await?))
     }
 
     /// Waits until the view differs from `known`, and returns the new view.

@@ -131,6 +131,17 @@ impl ServiceDirectory {
         Ok(self.view(self.cache.synced().await?))
     }
 
+    /// Returns a view that shows every write that any client had completed before this call.
+    /// See [`TreeCache::caught_up`](crate::recipes::TreeCache::caught_up).
+    /// This method is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// As [`synced`](Self::synced), and on a read-only server.
+    pub async fn caught_up(&self) -> Result<ServiceView, Error> {
+        Ok(self.view(self.cache.caught_up().await?))
+    }
+
     /// Waits until the view differs from `known`, and returns it. This method is cancel safe.
     ///
     /// # Errors

@@ -7,6 +7,10 @@
 //! A task cannot announce its own end: it may panic, and the driver drops it at any await point
 //! when the client ends. So a status [ends](Status::end) automatically when its publisher is
 //! dropped, or when the client ends if that comes first.
+//!
+//! A handle can also ask the task to *catch up*: to publish everything that has reached the client
+//! so far. Each such [`Wish`] has a *mark*, the next higher number. Reaching a mark also answers
+//! the lower ones.
 
 use std::{
     future::poll_fn,
@@ -15,8 +19,11 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use super::wakers::{Wait, Wakers};
-use crate::client::{Client, for_recipes::EndHook};
+use super::{
+    session::client_ended_error,
+    wakers::{Wait, Wakers},
+};
+use crate::client::{Client, Error, for_recipes::EndHook};
 
 /// What a background task knows about the server.
 pub(crate) trait Status {
@@ -42,6 +49,15 @@ pub(crate) enum Change {
     Other,
 }
 
+/// What the handles want from the task.
+#[derive(Clone, Copy)]
+pub(crate) enum Wish {
+    /// The subscription was dropped.
+    Stop,
+    /// The task should catch up, and then pass this mark to [`Publisher::reach`].
+    CatchUp(u64),
+}
+
 /// Returns the task's and the handle's side of a new status.
 pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
     let (mut publisher, subscription) = standalone_channel(value);
@@ -54,7 +70,8 @@ pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value:
 /// As [`status_channel`], but the status ends only when its publisher is dropped, not with the
 /// client.
 pub(crate) fn standalone_channel<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot { value, end: T::end, has_ended: false, has_subscriber: true, task_waker: None };
+    let slot =
+        Slot { value, end: T::end, has_ended: false, has_subscriber: true, wanted: 0, reached: 0, task_waker: None };
     let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
     (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
@@ -96,7 +113,11 @@ struct Slot<T> {
     end: fn(&mut T),
     has_ended: bool,
     has_subscriber: bool,
-    /// Wakes the task when the subscription is dropped.
+    /// The highest mark to which a handle has asked the task to catch up.
+    wanted: u64,
+    /// The highest mark to which the task has caught up.
+    reached: u64,
+    /// Wakes the task when there is a new [`Wish`].
     task_waker: Option<Waker>,
 }
 
@@ -233,14 +254,46 @@ impl<T> Publisher<T> {
     }
 
     pub(crate) fn poll_unsubscribed(&self, cx: &Context<'_>) -> Poll<()> {
+        if matches!(self.poll_wish(cx), Poll::Ready(Wish::Stop)) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    pub(crate) async fn wish(&self) -> Wish {
+        poll_fn(|cx| self.poll_wish(cx)).await
+    }
+
+    /// Waits until a handle wants the task to catch up, and returns the mark.
+    pub(crate) async fn wanted_mark(&self) -> u64 {
+        poll_fn(|cx| match self.poll_wish(cx) {
+            Poll::Ready(Wish::CatchUp(mark)) => Poll::Ready(mark),
+            Poll::Ready(Wish::Stop) | Poll::Pending => Poll::Pending,
+        })
+        .await
+    }
+
+    /// As [`wanted_mark`](Self::wanted_mark), without waiting.
+    pub(crate) fn wanted_mark_now(&self) -> Option<u64> {
+        let slot = self.slot();
+        (slot.wanted > slot.reached).then_some(slot.wanted)
+    }
+
+    /// Returns the open wish, if any. In both cases, the next new wish wakes the task.
+    pub(crate) fn poll_wish(&self, cx: &Context<'_>) -> Poll<Wish> {
         let mut slot = self.slot();
         if !slot.has_subscriber {
-            return Poll::Ready(());
+            return Poll::Ready(Wish::Stop);
         }
         if !slot.task_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             slot.task_waker = Some(cx.waker().clone());
         }
-        Poll::Pending
+        if slot.wanted > slot.reached { Poll::Ready(Wish::CatchUp(slot.wanted)) } else { Poll::Pending }
+    }
+
+    /// Tells the handles that the task has caught up to `mark`.
+    pub(crate) fn reach(&self, mark: u64) {
+        self.update_slot(|slot| {
+            slot.reached = mark;
+            Change::Other
+        });
     }
 }
 
@@ -253,6 +306,22 @@ impl<T> Drop for Publisher<T> {
 }
 
 impl<T> Subscription<T> {
+    /// Asks the task to catch up, and waits until it has.
+    pub(crate) async fn catch_up(&self, client: &Client) -> Result<(), Error> {
+        let (mark, task_waker) = {
+            let mut slot = self.slot();
+            slot.wanted += 1;
+            (slot.wanted, slot.task_waker.take())
+        };
+        if let Some(waker) = task_waker {
+            waker.wake();
+        }
+        let mut wait = self.0.0.readers.registration_for_result();
+        let outcome = |slot: &mut Slot<T>| (slot.reached >= mark || slot.has_ended).then_some(slot.reached >= mark);
+        let has_reached = poll_fn(|cx| self.poll_slot(&mut wait, cx, outcome)).await;
+        if has_reached { Ok(()) } else { Err(client_ended_error(client)) }
+    }
+
     /// Unsubscribes, as dropping does.
     pub(crate) fn cancel(&self) {
         let task_waker = {
