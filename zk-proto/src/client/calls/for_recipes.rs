@@ -4,7 +4,12 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{call::Call, detailed::ErrorContext, operations::data_and_stat, response::Outcome};
+use super::{
+    call::Call,
+    detailed::ErrorContext,
+    operations::data_and_stat,
+    response::{Outcome, ResponseFuture},
+};
 use crate::{
     Chroot, SessionId,
     client::{Client, Error, Watcher},
@@ -25,6 +30,14 @@ impl<'a, R: Request, T> Call<'a, R, T> {
         let may_batch = is_short && self.client.max_node_bytes.is_some();
         self.options.max_result_bytes = may_batch.then_some(MAX_BATCHED_NAMES as usize * ASSUMED_NAME_BYTES);
         self
+    }
+
+    /// Like [`send`](Self::send), but enters even a full queue, as an awaited call does. Awaited
+    /// calls can keep the queue full for ever, so a recipe cannot wait for room. The recipe must
+    /// limit the number of such requests itself.
+    pub(crate) fn enqueue(self) -> ResponseFuture<T> {
+        let may_overfill = true;
+        self.send_now(may_overfill)
     }
 
     pub(crate) fn parts(&self) -> (&'a Client, &R, Option<Duration>) {

@@ -73,7 +73,7 @@ impl WriteBudget {
             padding_count
         });
         for _ in 0..padding_count {
-            self.client.multi().check(CONFIG_NODE, None).send().detach();
+            self.client.multi().check(CONFIG_NODE, None).enqueue().detach();
         }
     }
 }
