@@ -4,12 +4,13 @@ use core::{
     fmt,
     future::{Future, poll_fn},
     pin::{Pin, pin},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use std::sync::Arc;
 
 use super::{
     Error,
+    budget::Debt,
     state::{
         shared::{Readiness, Shared},
         slots::Key,
@@ -27,6 +28,8 @@ use crate::session::Sent;
 pub struct Sleep {
     shared: Arc<Shared>,
     timer: Key,
+    /// Paid before the error of an ended client.
+    debt: Debt,
 }
 
 impl Sleep {
@@ -39,15 +42,17 @@ impl Sleep {
             state.update_session_has_guards();
             timer
         });
-        Self { shared: shared.clone(), timer }
+        // The end of a `When::Lapse` timer reports a loss, which must not be delayed.
+        let debt = if matches!(when, When::In(_) | When::At(_)) { Debt::ONE } else { Debt::default() };
+        Self { shared: shared.clone(), timer, debt }
     }
 }
 
 impl Future for Sleep {
     type Output = Result<(), Error>;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.shared.poll(cx, |state| {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(self.shared.poll(cx, |state| {
             let permanent_end = state.permanent_end();
             let Readiness::Pending(waker_slot) = state.timers.poll_fired(self.timer) else {
                 return Readiness::Ready(Ok(()));
@@ -56,7 +61,12 @@ impl Future for Sleep {
                 Some(end) => Readiness::Ready(Err(Error::Ended { end, sent: Sent::No })),
                 None => Readiness::Pending(waker_slot),
             }
-        })
+        }));
+        if result.is_err() {
+            let budget = self.shared.budget();
+            ready!(self.debt.poll_pay(budget, cx));
+        }
+        Poll::Ready(result)
     }
 }
 

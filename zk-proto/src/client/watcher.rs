@@ -4,16 +4,19 @@ use core::{
     fmt,
     future::poll_fn,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 use std::sync::Arc;
 
 use futures_core::{FusedStream, Stream};
 
-use super::state::{
-    shared::{Readiness, SessionRef},
-    slots::Key,
-    watchers::{WatchEnd, Watchers},
+use super::{
+    budget::Debt,
+    state::{
+        shared::{Readiness, RefKind, SessionRef},
+        slots::Key,
+        watchers::{WatchEnd, Watchers},
+    },
 };
 use crate::session::WatchedEvent;
 
@@ -37,11 +40,12 @@ pub struct Watcher {
     session_ref: Arc<SessionRef>,
     /// Identifies this watcher's event queue in `Watchers`, the client's table of all watchers.
     key: Key,
+    debt: Debt,
 }
 
 impl Watcher {
     pub(super) fn new(session_ref: Arc<SessionRef>, key: Key) -> Self {
-        Self { session_ref, key }
+        Self { session_ref, key, debt: Debt::default() }
     }
 
     /// Waits for the next event.
@@ -73,15 +77,26 @@ impl Watcher {
         self.session_ref.shared.lock().watchers.remove_event_limit(self.key);
     }
 
-    fn poll_watchers<T>(&self, cx: &Context<'_>, try_take: impl Fn(&mut Watchers, Key) -> Readiness<'_, T>) -> Poll<T> {
-        self.session_ref.shared.poll(cx, |state| try_take(&mut state.watchers, self.key))
+    fn poll_watchers<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        try_take: impl Fn(&mut Watchers, Key) -> Readiness<'_, T>,
+    ) -> Poll<T> {
+        let shared = &self.session_ref.shared;
+        // A background task must get all events that have arrived: see `remove_event_limit`.
+        if self.session_ref.kind == RefKind::User {
+            ready!(self.debt.poll_pay(shared.budget(), cx));
+        }
+        let item = ready!(shared.poll(cx, |state| try_take(&mut state.watchers, self.key)));
+        self.debt = Debt::ONE;
+        Poll::Ready(item)
     }
 }
 
 impl Stream for Watcher {
     type Item = Result<WatchedEvent, WatchEnd>;
 
-    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll_watchers(cx, Watchers::next)
     }
 }

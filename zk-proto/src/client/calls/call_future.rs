@@ -56,10 +56,10 @@ impl<R: Request, T> Future for CallFuture<'_, R, T> {
                         Poll::Pending
                     }
                     Err(error) => {
-                        let result = Err(error);
-                        span.end(&result);
-                        self.0 = Step::Done;
-                        Poll::Ready(result)
+                        let mut response = call.failed_response(error).with_span(span);
+                        let polled = Pin::new(&mut response).poll(cx);
+                        self.0 = if polled.is_ready() { Step::Done } else { Step::Submitted(response) };
+                        polled
                     }
                 }
             }

@@ -191,6 +191,10 @@ impl ChildrenCache {
         Poll::Ready(newer.map(|view| self.view(view)))
     }
 
+    pub(in crate::recipes) fn client(&self) -> &Client {
+        &self.0.client
+    }
+
     /// Formats a handle that is built on this cache for `Debug`, with the cache's path and status.
     pub(in crate::recipes) fn fmt_handle(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.shared.fmt_handle(name, f)
@@ -244,7 +248,7 @@ impl ChildrenCache {
 
     /// Returns a stream that reports all current children as added, and then reports changes.
     pub fn events(&self) -> CacheEvents {
-        CacheEvents::new(&self.0.shared)
+        CacheEvents::new(&self.0.shared, self.0.client.budget())
     }
 
     fn view(&self, view: Arc<CacheView>) -> ChildrenView {

@@ -12,7 +12,7 @@ use std::{
 use futures_core::{FusedStream, Stream};
 
 use super::{DiscoveredInstance, ServiceDirectory, ServiceView};
-use crate::recipes::support::wakers::Wait;
+use crate::{client::budget::Debt, recipes::support::wakers::Wait};
 
 impl ServiceDirectory {
     /// Returns the events from now on, beginning with the current instances.
@@ -77,6 +77,7 @@ impl ServiceDirectory {
             pending: VecDeque::new(),
             wait: self.cache().wait(),
             is_terminated: false,
+            debt: Debt::default(),
         }
     }
 }
@@ -124,6 +125,7 @@ pub struct ServiceEvents {
     pending: VecDeque<ServiceEvent>,
     wait: Wait,
     is_terminated: bool,
+    debt: Debt,
 }
 
 impl ServiceEvents {
@@ -181,8 +183,10 @@ impl Stream for ServiceEvents {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ServiceEvent>> {
         let this = self.get_mut();
+        ready!(this.debt.poll_pay(this.directory.cache().client().budget(), cx));
         while !this.is_terminated {
             if let Some(event) = this.pending.pop_front() {
+                this.debt = Debt::ONE;
                 return Poll::Ready(Some(event));
             }
             let after = match &this.previous {
@@ -194,6 +198,7 @@ impl Stream for ServiceEvents {
                 None => this.is_terminated = true,
             }
         }
+        this.debt = Debt::ONE;
         Poll::Ready(None)
     }
 }

@@ -10,7 +10,7 @@ use std::{
     task::Wake,
 };
 
-use super::{futures::first, observable::Observable, session::client_ended_error, wakers::Wakers};
+use super::{futures::first, observable::Observable, session::or_client_ended, wakers::Wakers};
 use crate::{
     Instant,
     client::{Client, Error},
@@ -77,14 +77,14 @@ impl RetryTrigger {
             first! {
                 cleared = status.wait_for_or_end(|status| stored_error(status).is_none().then_some(())) => {
                     // `None` means that the task has ended, and the error was not cleared.
-                    cleared.ok_or_else(|| client_ended_error(client))?;
+                    or_client_ended(client, cleared).await?;
                 },
                 // Boxed, to keep the future of `wait_for_result` small. Only a call that finds an
                 // error allocates.
                 () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
-        status.wait_for_result(&extract).await.ok_or_else(|| client_ended_error(client))?
+        or_client_ended(client, status.wait_for_result(&extract).await).await?
     }
 
     /// Waits until the caller may return the stored `error`. After [`NO_AUTH`], that is when a new
