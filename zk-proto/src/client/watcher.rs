@@ -63,11 +63,20 @@ impl Watcher {
     /// Waits for the next event. Returns `None` when the watch has ended.
     ///
     /// The last item before `None` is an error that says why the watch ended. A one-shot watch that
-    /// has fired ends without such an error.
+    /// has fired ends without such an error, so **a loop over `next` sees only one change**. The
+    /// client logs a warning the first time that this happens; [`changed`](Self::changed) avoids it.
     ///
     /// This method is cancel safe: no event is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Result<WatchedEvent, WatchEnd>> {
-        poll_fn(|cx| self.poll_watchers(cx, Watchers::next)).await
+        let next = poll_fn(|cx| self.poll_watchers(cx, Watchers::next)).await;
+        #[cfg(feature = "tracing")]
+        if next.is_none() && self.session_ref.shared.lock().watchers.note_next_after_firing(self.key) {
+            tracing::warn!(
+                target: "zk::watches",
+                "`next` called on a one-shot watch that has fired; read and watch again, or use `add_watch` or a cache"
+            );
+        }
+        next
     }
 
     /// Makes the event queue unbounded. Use this only in a background task that drains it at each
