@@ -34,6 +34,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) denied_holders: usize,
     /// The server path of the last queue item whose ACL the client has warned of.
     pub(super) last_denied_item: Option<Box<str>>,
+    /// The server paths of the dead letters whose ACL the client has checked.
+    pub(super) checked_dead_letters: BTreeSet<String>,
     /// When a transaction of combined writes was last lost with its connection. Its size may have
     /// caused that, so the client stops combining writes for a while.
     pub(super) batch_lost_at: Option<Instant>,

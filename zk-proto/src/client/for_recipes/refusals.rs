@@ -27,6 +27,13 @@ impl Client {
         last != Some(server_path)
     }
 
+    /// Notes that the client checks the ACL of the dead letters at `path`. Returns whether that is
+    /// new.
+    pub(crate) fn note_dead_letters(&self, path: &str) -> bool {
+        let server_path = self.root().to_server(path).into();
+        self.session_ref.shared.lock().recipes.checked_dead_letters.insert(server_path)
+    }
+
     /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
     /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {

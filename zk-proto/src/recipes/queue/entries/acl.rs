@@ -8,7 +8,7 @@ use crate::{
     acl::Perms,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::support::session::retry_in_session,
+    recipes::support::{futures::join, report::Report, session::retry_in_session},
     record::Acl,
 };
 
@@ -27,7 +27,7 @@ pub(crate) async fn acl_to_copy(
     old: &str,
     new: &str,
 ) -> Result<Option<Arc<[Acl]>>, Error> {
-    if client.default_acl().is_some_and(|default| default.for_node(&client.root().to_server(new)).is_some()) {
+    if has_default_acl(client, new) {
         return Ok(None);
     }
     let acl = match retry_in_session(client, || client.get_acl(old).in_session(session)).await {
@@ -39,6 +39,38 @@ pub(crate) async fn acl_to_copy(
         return Ok(None);
     }
     Ok(Some(acl.into()))
+}
+
+fn has_default_acl(client: &Client, path: &str) -> bool {
+    client.default_acl().is_some_and(|default| default.for_node(&client.root().to_server(path)).is_some())
+}
+
+/// Warns if the node `dead` gives all clients a permission that the queue's node does not. Call it
+/// after a divert, and only if the queue has no ACL setting.
+///
+/// The client checks each path once, in the background, so that this cannot fail or delay a divert.
+/// It does not copy the queue's ACL, which may hide its digests, or not let a worker create entries.
+pub(crate) fn warn_of_open_dead_letters(client: &Client, queue: Arc<str>, dead: Arc<str>) {
+    if !cfg!(feature = "tracing") || has_default_acl(client, &dead) || !client.note_dead_letters(&dead) {
+        return;
+    }
+    client.spawn(|client| async move {
+        let perms = join(world_perms(&client, &queue), world_perms(&client, &dead)).await;
+        if matches!(perms, (Some(of_queue), Some(of_dead)) if !of_queue.contains(of_dead)) {
+            Report::OpenDeadLetters.emit(&client, &dead);
+        }
+    });
+}
+
+/// Returns the permissions of all clients on the node at `path`, or `None` if the read fails.
+async fn world_perms(client: &Client, path: &str) -> Option<Perms> {
+    let acl = match client.get_acl(path).await {
+        Ok((acl, _)) => acl,
+        // The node is private even to this client.
+        Err(Error::Server(ErrorCode::NoAuth)) => return Some(Perms::NONE),
+        Err(_) => return None,
+    };
+    Some(acl.iter().filter(|entry| has_scheme(entry, "world")).fold(Perms::NONE, |all, entry| all | entry.perms))
 }
 
 /// Returns whether the server has replaced this entry's digest by `x`. It does that for a client
