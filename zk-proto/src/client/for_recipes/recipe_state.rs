@@ -32,6 +32,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) undeleted_nodes: usize,
     /// The number of guards that lack the permission to confirm their node.
     pub(super) denied_holders: usize,
+    /// Whether the client has warned of a candidate that was dropped unchecked.
+    pub(super) had_unchecked_candidate: bool,
     /// The server path of the last queue item whose ACL the client has warned of.
     pub(super) last_denied_item: Option<Box<str>>,
     /// The server paths of the dead letters whose ACL the client has checked.

@@ -34,6 +34,11 @@ impl Client {
         self.session_ref.shared.lock().recipes.checked_dead_letters.insert(server_path)
     }
 
+    /// Notes that a leading candidate was dropped unchecked. Returns whether it is the first.
+    pub(crate) fn note_unchecked_candidate(&self) -> bool {
+        !core::mem::replace(&mut self.session_ref.shared.lock().recipes.had_unchecked_candidate, true)
+    }
+
     /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
     /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {
