@@ -39,9 +39,10 @@
 //!
 //! # Driving a session manually
 //!
-//! This example makes every call that an event loop needs. [`Machine`] documents the order of these
-//! calls, and `Pump` makes them for you on any non-blocking stream. There is no real server here:
-//! the example builds the server's replies from [`record`] types.
+//! This example makes every call that a bare session needs; a client's driver also needs
+//! [`poll_work`](Machine::poll_work). [`Machine`] documents the order of these calls, and `Pump`
+//! makes them for you on any non-blocking stream. There is no real server here: the example builds
+//! the server's replies from [`record`] types.
 //!
 //! ```
 //! use bytes::{Buf, BytesMut};
