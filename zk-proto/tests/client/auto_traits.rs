@@ -121,14 +121,14 @@ methods! { |text|
 
     Kept: changed(&any()), established(), remove(), withdraw();
     Membership: changed(&any()), joined(), leave(), withdraw();
-    Members: synced(), changed(&any());
+    Members: synced(), caught_up(), changed(&any());
     GroupEvents: next();
     Share: next(), changed(&any()), leave();
     Partition: ended(), release();
     Discovery: services();
-    ServiceDirectory: synced(), changed(&any());
+    ServiceDirectory: synced(), caught_up(), changed(&any());
     ServiceEvents: next();
-    ServiceProvider: synced();
+    ServiceProvider: synced(), caught_up();
     ServiceRegistration: changed(&any()), registered(), unregister(), withdraw();
 
     Queue: put(text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
@@ -140,20 +140,22 @@ methods! { |text|
     Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail(),
         divert();
 
-    NodeCache: changed(&any()), when(|view| view.data().filter(|data| **data == text).cloned());
-    ChildrenCache: synced(), changed(&any()), settled(any());
-    TreeCache: synced(), changed(&any());
+    NodeCache: synced(), caught_up(), changed(&any()),
+        when(|view| view.data().filter(|data| **data == text).cloned());
+    ChildrenCache: synced(), caught_up(), changed(&any()), settled(any());
+    TreeCache: synced(), caught_up(), changed(&any());
     CacheEvents: next();
 
     Update: run(|_| Change::set(text.clone())), try_run(|_| Ok::<_, Error>(Change::set(text.clone())));
     Transaction: read(&text);
-    SharedValue<Utf8>: ready(), changed(&any()), set_if_missing(&text), set(&text), compare_and_set(&any(), &text),
-        update(|_| Some(text.clone())), try_update(|_| Ok::<_, Error>(Some(text.clone())));
-    SharedMap<Utf8>: ready(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
+    SharedValue<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
+        compare_and_set(&any(), &text), update(|_| Some(text.clone())),
+        try_update(|_| Ok::<_, Error>(Some(text.clone())));
+    SharedMap<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
         compare_and_set(&any(), &text, &text), remove(&text);
     ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
         switch_after(&any(), &text), list();
-    FollowedRelease<Settings>: ready(), changed(&any());
+    FollowedRelease<Settings>: ready(), caught_up(), changed(&any());
     AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1);
     IdAllocator: take();
     WriteBatcher: write(Op::Check { path: &text, version: any() });

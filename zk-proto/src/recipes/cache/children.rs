@@ -128,7 +128,8 @@ impl ChildrenCache {
         self.0.shared.with(|state| state.mirror.get(&child(self.path(), name)).cloned())
     }
 
-    /// Returns the current view.
+    /// Returns the current view. Until the cache has loaded, the view looks empty or lacks children:
+    /// see [`is_initialized`](ChildrenView::is_initialized).
     ///
     /// The first call builds a map of all children. Later views share the unchanged entries.
     pub fn snapshot(&self) -> ChildrenView {
@@ -154,11 +155,11 @@ impl ChildrenCache {
     }
 
     /// Returns a view that shows every write that any client had completed before this call.
-    /// See [`TreeCache::caught_up`](super::TreeCache::caught_up). This method is cancel safe.
+    /// [`TreeCache::caught_up`](crate::recipes::TreeCache::caught_up) gives the cost and the limits.
     ///
     /// # Errors
     ///
-    /// As [`synced`](Self::synced), and on a read-only server.
+    /// As [`synced`](Self::synced). Also fails on a read-only server, and at the `request_timeout`.
     pub async fn caught_up(&self) -> Result<ChildrenView, Error> {
         Ok(self.view(self.0.caught_up().await?))
     }
@@ -166,7 +167,7 @@ impl ChildrenCache {
     /// Waits until the view differs from `known`, and returns the new view.
     ///
     /// The view changes when a child is created or deleted, when a child's data is set, and when
-    /// the view becomes stale or up to date. This method is cancel safe.
+    /// the view becomes stale or stops being stale. This method is cancel safe.
     ///
     /// # Errors
     ///

@@ -28,6 +28,8 @@
 //! # What every cache guarantees
 //!
 //! * Each cached node is in a state that the server had at some time.
+//! * A view may lack the latest writes, even this client's own. Only a view from
+//!   [`caught_up`](TreeCache::caught_up) shows them all.
 //! * A cache may skip intermediate states. It returns to an older state only if the servers do.
 //! * While the client is disconnected, and after the client has ended, a cache keeps its last view
 //!   and marks it as *stale*, which means possibly out of date.

@@ -48,7 +48,8 @@ impl CacheView {
         self.is_initialized
     }
 
-    /// Returns whether the view may be out of date.
+    /// Returns whether the cache may have missed changes. Even a view that is not stale can lack the
+    /// latest writes: see [`caught_up`](super::TreeCache::caught_up).
     ///
     /// A view is stale in these cases:
     ///

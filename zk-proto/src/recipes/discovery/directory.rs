@@ -111,13 +111,17 @@ impl ServiceDirectory {
         &self.cache
     }
 
-    /// Returns the current view.
+    /// Returns the current view. Until the directory has loaded, the view looks empty or lacks
+    /// instances: see [`is_initialized`](ServiceView::is_initialized).
     pub fn snapshot(&self) -> ServiceView {
         self.view(self.cache.snapshot())
     }
 
     /// Waits until all instances were read: for the first time, or again after a lost connection.
     /// Returns the view. This method is cancel safe.
+    ///
+    /// Otherwise it returns at once, so the view may lack the latest writes.
+    /// [`caught_up`](Self::caught_up) waits for them.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
@@ -132,12 +136,11 @@ impl ServiceDirectory {
     }
 
     /// Returns a view that shows every write that any client had completed before this call.
-    /// See [`TreeCache::caught_up`](crate::recipes::TreeCache::caught_up).
-    /// This method is cancel safe.
+    /// [`TreeCache::caught_up`](crate::recipes::TreeCache::caught_up) gives the cost and the limits.
     ///
     /// # Errors
     ///
-    /// As [`synced`](Self::synced), and on a read-only server.
+    /// As [`synced`](Self::synced). Also fails on a read-only server, and at the `request_timeout`.
     pub async fn caught_up(&self) -> Result<ServiceView, Error> {
         Ok(self.view(self.cache.caught_up().await?))
     }

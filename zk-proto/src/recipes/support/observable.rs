@@ -9,8 +9,7 @@
 //! dropped, or when the client ends if that comes first.
 //!
 //! A handle can also ask the task to *catch up*: to publish everything that has reached the client
-//! so far. Each such [`Wish`] has a *mark*, the next higher number. Reaching a mark also answers
-//! the lower ones.
+//! so far. These requests are numbered, and confirming one also confirms the earlier ones.
 
 use std::{
     future::poll_fn,
@@ -20,7 +19,7 @@ use std::{
 };
 
 use super::{
-    session::client_ended_error,
+    session::or_client_ended,
     wakers::{Wait, Wakers},
 };
 use crate::client::{Client, Error, for_recipes::EndHook};
@@ -49,14 +48,18 @@ pub(crate) enum Change {
     Other,
 }
 
-/// What the handles want from the task.
+/// What the handles ask of the task.
 #[derive(Clone, Copy)]
-pub(crate) enum Wish {
+pub(crate) enum Signal {
     /// The subscription was dropped.
     Stop,
-    /// The task should catch up, and then pass this mark to [`Publisher::reach`].
-    CatchUp(u64),
+    /// The task should catch up, and then [confirm](Publisher::confirm_catch_up) this request.
+    CatchUp(CatchUpId),
 }
+
+/// The number of a request to catch up. The default precedes the first request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CatchUpId(u64);
 
 /// Returns the task's and the handle's side of a new status.
 pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
@@ -70,8 +73,15 @@ pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value:
 /// As [`status_channel`], but the status ends only when its publisher is dropped, not with the
 /// client.
 pub(crate) fn standalone_channel<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot =
-        Slot { value, end: T::end, has_ended: false, has_subscriber: true, wanted: 0, reached: 0, task_waker: None };
+    let slot = Slot {
+        value,
+        end: T::end,
+        has_ended: false,
+        has_subscriber: true,
+        last_requested: CatchUpId::default(),
+        last_confirmed: CatchUpId::default(),
+        task_waker: None,
+    };
     let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
     (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
@@ -113,12 +123,16 @@ struct Slot<T> {
     end: fn(&mut T),
     has_ended: bool,
     has_subscriber: bool,
-    /// The highest mark to which a handle has asked the task to catch up.
-    wanted: u64,
-    /// The highest mark to which the task has caught up.
-    reached: u64,
-    /// Wakes the task when there is a new [`Wish`].
+    last_requested: CatchUpId,
+    last_confirmed: CatchUpId,
+    /// Wakes the task at the next [`Signal`].
     task_waker: Option<Waker>,
+}
+
+impl<T> Slot<T> {
+    fn pending_catch_up(&self) -> Option<CatchUpId> {
+        (self.last_requested > self.last_confirmed).then_some(self.last_requested)
+    }
 }
 
 impl<T> Clone for Observable<T> {
@@ -254,46 +268,46 @@ impl<T> Publisher<T> {
     }
 
     pub(crate) fn poll_unsubscribed(&self, cx: &Context<'_>) -> Poll<()> {
-        if matches!(self.poll_wish(cx), Poll::Ready(Wish::Stop)) { Poll::Ready(()) } else { Poll::Pending }
+        match self.poll_signal(cx) {
+            Poll::Ready(Signal::Stop) => Poll::Ready(()),
+            Poll::Ready(Signal::CatchUp(_)) | Poll::Pending => Poll::Pending,
+        }
     }
 
-    pub(crate) async fn wish(&self) -> Wish {
-        poll_fn(|cx| self.poll_wish(cx)).await
+    pub(crate) async fn signal(&self) -> Signal {
+        poll_fn(|cx| self.poll_signal(cx)).await
     }
 
-    /// Waits until a handle wants the task to catch up, and returns the mark.
-    pub(crate) async fn wanted_mark(&self) -> u64 {
-        poll_fn(|cx| match self.poll_wish(cx) {
-            Poll::Ready(Wish::CatchUp(mark)) => Poll::Ready(mark),
-            Poll::Ready(Wish::Stop) | Poll::Pending => Poll::Pending,
-        })
-        .await
-    }
-
-    /// As [`wanted_mark`](Self::wanted_mark), without waiting.
-    pub(crate) fn wanted_mark_now(&self) -> Option<u64> {
-        let slot = self.slot();
-        (slot.wanted > slot.reached).then_some(slot.wanted)
-    }
-
-    /// Returns the open wish, if any. In both cases, the next new wish wakes the task.
-    pub(crate) fn poll_wish(&self, cx: &Context<'_>) -> Poll<Wish> {
+    /// Returns the current signal. A new signal wakes the task even if this returns `Ready`.
+    pub(crate) fn poll_signal(&self, cx: &Context<'_>) -> Poll<Signal> {
         let mut slot = self.slot();
         if !slot.has_subscriber {
-            return Poll::Ready(Wish::Stop);
+            return Poll::Ready(Signal::Stop);
         }
         if !slot.task_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             slot.task_waker = Some(cx.waker().clone());
         }
-        if slot.wanted > slot.reached { Poll::Ready(Wish::CatchUp(slot.wanted)) } else { Poll::Pending }
+        slot.pending_catch_up().map_or(Poll::Pending, |id| Poll::Ready(Signal::CatchUp(id)))
     }
 
-    /// Tells the handles that the task has caught up to `mark`.
-    pub(crate) fn reach(&self, mark: u64) {
-        self.update_slot(|slot| {
-            slot.reached = mark;
-            Change::Other
-        });
+    /// Returns the latest request to catch up, unless it is confirmed.
+    pub(crate) fn pending_catch_up(&self) -> Option<CatchUpId> {
+        self.slot().pending_catch_up()
+    }
+
+    /// Waits until there is a [`pending_catch_up`](Self::pending_catch_up).
+    pub(crate) async fn catch_up_requested(&self) -> CatchUpId {
+        poll_fn(|cx| match self.poll_signal(cx) {
+            Poll::Ready(Signal::CatchUp(id)) => Poll::Ready(id),
+            Poll::Ready(Signal::Stop) | Poll::Pending => Poll::Pending,
+        })
+        .await
+    }
+
+    /// Tells the handles that the task has published everything that preceded the request `id`.
+    pub(crate) fn confirm_catch_up(&self, id: CatchUpId) {
+        self.slot().last_confirmed = id;
+        self.observable.0.readers.wake_for_result();
     }
 }
 
@@ -308,18 +322,22 @@ impl<T> Drop for Publisher<T> {
 impl<T> Subscription<T> {
     /// Asks the task to catch up, and waits until it has.
     pub(crate) async fn catch_up(&self, client: &Client) -> Result<(), Error> {
-        let (mark, task_waker) = {
+        let (id, task_waker) = {
             let mut slot = self.slot();
-            slot.wanted += 1;
-            (slot.wanted, slot.task_waker.take())
+            slot.last_requested.0 += 1;
+            (slot.last_requested, slot.task_waker.take())
         };
         if let Some(waker) = task_waker {
             waker.wake();
         }
-        let mut wait = self.0.0.readers.registration_for_result();
-        let outcome = |slot: &mut Slot<T>| (slot.reached >= mark || slot.has_ended).then_some(slot.reached >= mark);
-        let has_reached = poll_fn(|cx| self.poll_slot(&mut wait, cx, outcome)).await;
-        if has_reached { Ok(()) } else { Err(client_ended_error(client)) }
+        let Self(Observable(shared)) = self;
+        let mut wait = shared.readers.registration_for_result();
+        let outcome = |slot: &mut Slot<T>| {
+            let is_confirmed = slot.last_confirmed >= id;
+            (is_confirmed || slot.has_ended).then_some(is_confirmed)
+        };
+        let is_confirmed = poll_fn(|cx| self.poll_slot(&mut wait, cx, outcome)).await;
+        or_client_ended(client, is_confirmed.then_some(())).await
     }
 
     /// Unsubscribes, as dropping does.

@@ -53,6 +53,12 @@ impl Wakers {
         let wakers = mem::take(&mut self.lock().wakers);
         wakers.into_values().for_each(Waker::wake);
     }
+
+    /// Wakes only the tasks that wait for a result.
+    pub(crate) fn wake_for_result(&self) {
+        let wakers = mem::take(&mut self.lock().ignoring_progress);
+        wakers.into_values().for_each(Waker::wake);
+    }
 }
 
 impl Wake for Wakers {
