@@ -3,13 +3,15 @@
 //!
 //! For example, one of 200 large nodes changes during an outage. The cache's view is stale from the
 //! disconnect on. After the reconnect, the cache compares all 200 `Stat`s, and reads only the
-//! changed node. This *resync* makes the view fresh, which `cache.synced()` awaits.
+//! changed node. After this *resync*, the view is no longer stale, which `cache.synced()` awaits.
 //!
 //! Tests of permissions run on two versions, because the in-memory 3.9 checks the ACL for `exists`
 //! and the in-memory 3.8 does not. Real servers check it since 3.8.4 and 3.9.2.
 //!
 //! An ACL change causes no event, so caches check their nodes periodically. These checks are on
 //! under `run_on_3_8_and_3_9`, and off under `run`.
+
+use zk_proto::recipes::discovery::{Discovery, ServiceInstance, Strategy};
 
 use crate::{hidden_nodes::run_on_3_8_and_3_9, prelude::*};
 
@@ -432,5 +434,83 @@ fn an_unreadable_child_makes_a_cache_check_its_root_early() {
         env.sleep_ms(15_000).await;
 
         assert!(map.current().is_stale() && children_cache.snapshot().is_stale());
+    });
+}
+
+#[test]
+fn holders_that_take_turns_lose_no_addition_to_cached_values() {
+    const NODES: usize = 300;
+    const TURNS: u8 = 3;
+    run(async |env| {
+        create_children(&env, NODES, 0).await;
+        env.limit_replies_per_second(1_000);
+        let take_turns = async |client: &Client| {
+            let cache = TreeCache::new(client, "/t").unwrap();
+            let lock = Lock::new(client, "/lock").unwrap();
+            for _ in 0..TURNS {
+                let guard = lock.acquire().await.unwrap();
+                let view = cache.caught_up().await.unwrap();
+                let append = |path: String| {
+                    let longer = [&view.get(&path).unwrap().data[..], b"x"].concat();
+                    Op::set_data(path, longer, None)
+                };
+                guard.transaction().ops(child_paths(NODES).map(append)).await.unwrap();
+                guard.release().await.unwrap();
+            }
+        };
+
+        zip(take_turns(&env.client), take_turns(&env.other_client)).await;
+
+        for path in child_paths(NODES) {
+            assert_eq!(env.data(&path).unwrap().len(), 2 * usize::from(TURNS), "{path}");
+        }
+    });
+}
+
+#[test]
+fn synced_returns_at_once_while_a_loaded_cache_reads_a_change() {
+    run(async |env| {
+        create_children(&env, 1, 1).await;
+        let tree = TreeCache::new(&env.client, "/t").unwrap();
+        let node = NodeCache::new(&env.client, "/t/0").unwrap();
+        let_caches_catch_up(&env).await;
+        env.limit_replies_per_second(100);
+
+        env.client.set_data("/t/0", b"new").await.unwrap();
+
+        assert_eq!(poll_once(tree.synced()).await.unwrap().unwrap().get("/t/0").unwrap().data, "x");
+        assert_eq!(poll_once(node.synced()).await.unwrap().unwrap().data().unwrap(), "x");
+        assert_eq!(tree.caught_up().await.unwrap().get("/t/0").unwrap().data, "new");
+    });
+}
+
+#[test]
+fn a_node_cache_is_synced_once_it_has_read_the_node_even_a_missing_one() {
+    run(async |env| {
+        let cache = NodeCache::new(&env.client, "/t").unwrap();
+        assert!(cache.snapshot().is_stale() && !cache.snapshot().is_initialized());
+        assert_eq!(cache.synced().await.unwrap().node, NodeState::Absent);
+
+        env.while_disconnected(env.other_client.create("/t", b"new")).await.unwrap();
+
+        let view = cache.synced().await.unwrap();
+        assert_eq!(view.data().unwrap(), "new");
+        assert!(!view.is_stale());
+    });
+}
+
+#[test]
+fn a_provider_that_has_caught_up_picks_an_instance_that_has_just_registered() {
+    run(async |env| {
+        let discovery = Discovery::new(&env.client, "/services").unwrap();
+        let provider = discovery.directory("db").unwrap().provider(Strategy::RoundRobin);
+        provider.synced().await.unwrap();
+        env.limit_replies_per_second(100);
+        let instance = ServiceInstance::new("db", "one").to_json();
+        env.other_client.create("/services/db/one", instance).parents().await.unwrap();
+
+        assert_eq!(provider.caught_up().await.unwrap().len(), 1);
+
+        assert_eq!(provider.pick().unwrap().id, "one");
     });
 }

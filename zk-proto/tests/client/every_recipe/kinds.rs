@@ -251,7 +251,12 @@ pub(super) struct View {
     pub(super) state: Box<dyn Fn() -> ViewState>,
     /// Awaits every method of the handle that reports the end of the client.
     pub(super) wait_for_end: Box<dyn Fn() -> LocalFuture<'static>>,
+    /// `None` for an event stream or an observer, which have no such method.
+    pub(super) caught_up: Option<CaughtUp>,
 }
+
+/// Calls a handle's `caught_up`, and returns the state of that view.
+pub(super) type CaughtUp = Box<dyn Fn() -> LocalFuture<'static, Result<ViewState, Error>>>;
 
 /// The handle of a [`Recipe::KeptNode`].
 pub(super) trait Keeper {

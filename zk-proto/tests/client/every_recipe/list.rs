@@ -106,8 +106,9 @@ async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
 recipes! {
     node_cache: watching_data("/a/b", |client| {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), {
-            snapshot_method: current,
-            state: |view| ViewState::new(view.is_stale, view.data()),
+            snapshot_method: snapshot,
+            state: |view| ViewState::new(view.is_stale(), view.data()),
+            also_ends: synced,
         })
     });
     children_cache: watching_data("/a/b", |client| {
@@ -239,7 +240,7 @@ fn leader_view(client: &Client) -> View {
             }
         }) as _
     };
-    View { state: Box::new(current_state), wait_for_end: Box::new(wait_for_end) }
+    View { state: Box::new(current_state), wait_for_end: Box::new(wait_for_end), caught_up: None }
 }
 
 // Recipes that keep a node alive. They must restore it after a deletion or an overwrite.

@@ -4,7 +4,7 @@
 //! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
 //! runs these suites: [`validity`], [`ends`] (of the client), [`losses`] (of guards), [`restores`]
 //! (from backups), [`operators`], [`withheld_events`], [`faults`], [`permissions`],
-//! [`abandoned_calls`] and [`unpolled_calls`].
+//! [`abandoned_calls`], [`unpolled_calls`], [`full_send_queue`] and [`catching_up`] (of views).
 //!
 //! [`options`] lists the setters of each recipe, and generates a second test for it. That test runs
 //! the suite [`setters`], and the part of [`permissions`] that needs the recipe's `acl` setter.
@@ -14,6 +14,7 @@
 
 mod abandoned_calls;
 mod assertions;
+mod catching_up;
 mod constructors;
 pub(crate) mod coordination;
 pub(crate) mod data;
@@ -21,6 +22,7 @@ mod debug_output;
 mod ends;
 mod fault_injection;
 mod faults;
+mod full_send_queue;
 mod idempotent;
 mod kinds;
 mod list;
@@ -43,6 +45,8 @@ fn check(name: &str, recipe: &kinds::Recipe) {
     permissions::check(name, recipe);
     abandoned_calls::check(name, recipe);
     unpolled_calls::check(name, recipe);
+    full_send_queue::check(recipe);
+    catching_up::check(recipe);
     withheld_events::check(recipe);
     validity::check(recipe);
     ends::check(recipe);

@@ -4,9 +4,13 @@
 //!
 //! These are macros because the handles share method names, but no trait.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 
-/// Makes a `View` of a handle that has a `changed` method.
+use super::kinds::ViewState;
+
+/// Makes a `View` of a handle that has the methods `changed` and `caught_up`.
 ///
 /// ```text
 /// view_from_snapshots!(value, {
@@ -23,11 +27,14 @@ macro_rules! view_from_snapshots {
     }) => {{
         let handle = Rc::new($handle);
         let for_waiter = handle.clone();
+        let state_of = super::view_macros::for_type_of(&handle.$current(), move |$snapshot| $state);
+        let for_catch_up = (handle.clone(), state_of.clone());
         View {
-            state: Box::new(move || {
-                let $snapshot = handle.$current();
-                $state
-            }),
+            state: Box::new(move || state_of(handle.$current())),
+            caught_up: Some(Box::new(move || {
+                let (handle, state_of) = for_catch_up.clone();
+                Box::pin(async move { Ok(state_of(handle.caught_up().await?)) })
+            })),
             wait_for_end: Box::new(move || {
                 let handle = for_waiter.clone();
                 Box::pin(async move {
@@ -40,6 +47,11 @@ macro_rules! view_from_snapshots {
             }),
         }
     }};
+}
+
+/// Lets the compiler infer the parameter type of `state_of`.
+pub(super) fn for_type_of<V>(_snapshot: &V, state_of: impl Fn(V) -> ViewState + 'static) -> Rc<dyn Fn(V) -> ViewState> {
+    Rc::new(state_of)
 }
 
 /// An event stream, and the state that its events have produced so far.
@@ -61,6 +73,7 @@ macro_rules! view_from_events {
         let for_waiter = reader.clone();
         let apply = |$event, $text: &mut Option<Bytes>, $is_stale: &mut bool| $apply;
         View {
+            caught_up: None,
             state: Box::new(move || {
                 let mut reader = reader.try_lock().expect("no `wait_for_end` is running");
                 let EventReader { events, text, is_stale, .. } = &mut *reader;
