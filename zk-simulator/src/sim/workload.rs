@@ -19,6 +19,7 @@ use super::{
     oracle::Oracle,
     report::Violation,
 };
+use crate::server::Version;
 
 /// A kind of program that simulated clients execute. Each run has its own [`Application`].
 pub trait Workload: Sync {
@@ -40,6 +41,11 @@ pub trait Workload: Sync {
     /// Returns whether its runs have slow connections and servers instead of faults. No client
     /// may then lose its connection, or let replies pile up in a server. Default no.
     fn is_load_test(&self) -> bool {
+        false
+    }
+
+    /// Returns whether some of its runs are on ZooKeeper 3.4. Default no: all are on 3.8 or 3.9.
+    fn runs_on_3_4(&self) -> bool {
         false
     }
 
@@ -116,6 +122,7 @@ pub(crate) enum LateWrites {
 #[derive(Default)]
 pub(crate) struct RunState {
     pub(crate) phase: Cell<Phase>,
+    pub(crate) server_version: Version,
     pub(crate) late_writes: Cell<LateWrites>,
     /// Whether the workload keeps the clients' server list, timeouts and back-off unchanged. Only
     /// then can a check know how soon they must reconnect.
@@ -125,6 +132,10 @@ pub(crate) struct RunState {
 }
 
 impl RunState {
+    pub(crate) fn new(server_version: Version) -> Self {
+        Self { server_version, ..Self::default() }
+    }
+
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.set(phase);
         self.waiting.take().into_iter().for_each(Waker::wake);

@@ -18,7 +18,13 @@
 /// lists the events that the script must [count](super::Process::count) at least once over many
 /// seeds, which shows that it reaches those cases.
 macro_rules! workload {
-    ($(#[$doc:meta])* pub struct $type:ident; name: $name:literal, script: $script:expr, must_cover: $counters:expr,) => {
+    (
+        $(#[$doc:meta])* pub struct $type:ident;
+        name: $name:literal,
+        script: $script:expr,
+        $(runs_on_3_4: $runs_on_3_4:literal,)?
+        must_cover: $counters:expr,
+    ) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default)]
         pub struct $type;
@@ -32,6 +38,10 @@ macro_rules! workload {
                 &$counters
             }
 
+            $(fn runs_on_3_4(&self) -> bool {
+                $runs_on_3_4
+            })?
+
             fn begin(&self, _: crate::sim::Rng) -> Box<dyn crate::sim::Application> {
                 $script.into_application()
             }
@@ -41,6 +51,7 @@ macro_rules! workload {
 
 mod barriers;
 mod caches;
+mod catch_up;
 mod contention;
 mod counter;
 mod deletions;

@@ -18,6 +18,7 @@ use zk_proto::{
     recipes::{CodecError, ConfigReleases, FollowedRelease, Outcome, Reason, ReleaseCodec, ReleaseView, Settings},
 };
 
+use super::catch_up;
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
 use super::views::{Subscriber, was_compare_and_set_valid};
@@ -58,6 +59,7 @@ workload! {
     name: "releases",
     script: Publications::default(),
     must_cover: [
+        catch_up::CAUGHT_UP,
         "seen",
         "seen stale",
         "seen absent",
@@ -136,6 +138,7 @@ impl Script for Publications {
             worker.spawn(worker.clone().run_publisher());
         }
         worker.spawn(worker.clone().run_subscriber());
+        worker.spawn(worker.clone().catch_up());
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
@@ -226,6 +229,20 @@ impl Worker<Publications> {
             self.follow_views(&scope, MAX_VIEWS, subscriber).await;
         }
         self.wait_for_shutdown().await;
+    }
+
+    async fn catch_up(self) {
+        while self.may_start_work() {
+            let releases = self.releases();
+            let followed = releases.follow().expect("the path is valid");
+            self.catch_up_repeatedly(
+                PATH,
+                async || self.publish(&releases).await,
+                async || followed.caught_up().await,
+                |view, promise| promise.check(CURRENT, view.set_by()),
+            )
+            .await;
+        }
     }
 
     /// Checks that `seen` is no older than `previous`, and matches the release that the pointer

@@ -90,8 +90,12 @@ impl Simulation {
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);
         options.server.jute_max_buffer = config.jute_max_buffer;
+        if workload.runs_on_3_4() && rng.once_in(5) {
+            options.server.version = Version::V3_4;
+        }
+        let server_version = options.server.version;
         // Servers send a zxid with each watch event only since 3.9.
-        let events_have_zxid = options.server.version >= Version::V3_9;
+        let events_have_zxid = server_version >= Version::V3_9;
         let ensemble = Ensemble::new(options, rng.number());
         let mut net = Net::new(conditions, config.trace, rng.fork());
         let capacity = draw_capacity(is_load_test, seed);
@@ -116,7 +120,7 @@ impl Simulation {
             application: workload.begin(rng.fork()),
             rng,
             refusals,
-            run_state: Rc::default(),
+            run_state: Rc::new(RunState::new(server_version)),
             running: BTreeMap::new(),
             next_process: 1,
             concurrent_clients: clients,

@@ -106,6 +106,11 @@ fn caches(table: &mut Table) {
     table.recipe("TreeCache", create_node_with_child).burst("synced", &[Separate(Linear)], async |target, _| {
         TreeCache::new(&target.client, &target.path)?.synced().await
     });
+    table.recipe("TreeCache", async |target| Ok(TreeCache::new(&target.client, &target.path)?)).burst(
+        "caught_up",
+        &[Shared(Linear), Separate(Linear)],
+        async |cache, _| cache.caught_up().await,
+    );
     table.recipe("SharedValue", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
         SharedValue::new(&target.client, &target.path, Utf8)?.ready().await
     });

@@ -185,3 +185,21 @@ async fn follow_changes<V, T>(
     }
     Ok(())
 }
+
+/// Another client rewrites ten of 100 cached nodes, and the cache then catches up.
+pub(super) async fn caught_up(run: &Run, client: &Client) -> Fallible {
+    let paths = run.create_tree(run.scaled(100), NodeBytes(100)).await?;
+    let cache = TreeCache::new(client, "/tree")?;
+    cache.synced().await?;
+    run.start_measuring_with_fault_at_ms(MID_LOAD_MS).await;
+
+    for changed in paths.chunks(10) {
+        let writes =
+            changed.iter().fold(run.unmetered_client.multi(), |writes, path| writes.set_data(path, b"new", None));
+        writes.await?;
+        let view = run.measure_wait(cache.caught_up()).await?;
+        let shows_write = |path: &String| view.get(path).is_some_and(|node| node.data == "new");
+        ensure(changed.iter().all(shows_write), "the view lacks a write")?;
+    }
+    Ok(())
+}

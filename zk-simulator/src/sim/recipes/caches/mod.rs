@@ -2,7 +2,8 @@
 //!
 //! Clients change nodes at random with [`edit_randomly`], while caches watch those nodes. Begin
 //! with `node`. `tree` tests the caches that report events. `replay` builds a tree from these
-//! events, and compares it with the committed history.
+//! events, and compares it with the committed history. Each client also has a cache of which it
+//! only calls `caught_up`.
 
 mod node;
 mod replay;
@@ -22,10 +23,7 @@ pub use tree::{ChildrenCaching, TreeCaching};
 pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], depth: usize) {
     let mut edit_count = 0;
     let edit_one_node = async || {
-        let mut path = task.choose(roots).to_owned();
-        for _ in 0..task.random_between(0, depth) {
-            path = format!("{path}/{}", task.choose(names));
-        }
+        let path = random_path(&task, roots, names, depth);
         for _ in 0..task.random_between(1, 4) {
             edit_count += 1;
             let mut data = format!("{}.{edit_count}", task.process_number()).into_bytes();
@@ -36,6 +34,19 @@ pub(super) async fn edit_randomly(task: Task, roots: &[&str], names: &[&str], de
     };
     // The only error is that the client has ended.
     _ = task.repeat_until_faults_end(Pause { max_ms: 1_500 }, edit_one_node).await;
+}
+
+/// Makes one change of the kind that [`edit_randomly`] makes.
+async fn edit_once(task: &Task, root: &str, names: &[&str], depth: usize) {
+    change(task, &random_path(task, &[root], names, depth), names, b"once").await;
+}
+
+fn random_path(task: &Task, roots: &[&str], names: &[&str], depth: usize) -> String {
+    let mut path = task.choose(roots).to_owned();
+    for _ in 0..task.random_between(0, depth) {
+        path = format!("{path}/{}", task.choose(names));
+    }
+    path
 }
 
 /// Makes one random change to a node, if that is possible.

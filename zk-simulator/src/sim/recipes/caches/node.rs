@@ -7,8 +7,9 @@ use std::cell::RefCell;
 
 use zk_proto::recipes::{NodeCache, NodeState, NodeView};
 
-use super::edit_randomly;
+use super::{edit_once, edit_randomly};
 use crate::sim::futures::{cancel_after_polls, until_phase};
+use crate::sim::recipes::catch_up;
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{CancelOdds, Task};
@@ -22,7 +23,13 @@ workload! {
     pub struct NodeCaching;
     name: "node-cache",
     script: NodeCaches::default(),
+    runs_on_3_4: true,
     must_cover: [
+        catch_up::CAUGHT_UP,
+        catch_up::ON_3_4,
+        catch_up::ON_3_9,
+        catch_up::AFTER_DISCONNECT,
+        catch_up::AFTER_EXPIRY,
         "created",
         "changed",
         "deleted",
@@ -56,6 +63,7 @@ impl Script for NodeCaches {
         for _ in 0..worker.random_between(1, 3) {
             worker.spawn(worker.clone().use_caches());
         }
+        worker.spawn(worker.clone().catch_up());
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_empty_nodes(&["/above"]).await;
@@ -120,6 +128,21 @@ impl Worker<NodeCaches> {
             self.count("dropped");
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Caches a random node, calls `caught_up` a few times, and starts over.
+    async fn catch_up(self) {
+        while self.may_start_work() {
+            let path = self.choose(&NODES);
+            let cache = NodeCache::new(&self.client, path).expect("the path is valid");
+            self.catch_up_repeatedly(
+                path,
+                async || edit_once(&self, path, &["x"], 0).await,
+                async || cache.caught_up().await,
+                |view, promise| promise.check(path, view.stat().map(|stat| stat.mzxid)),
+            )
+            .await;
+        }
     }
 
     /// Checks the next few views of a cache, and leaves the last one in `view`.

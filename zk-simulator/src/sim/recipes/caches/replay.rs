@@ -150,6 +150,20 @@ impl Replay {
         oracle.paths().filter(|path| level(self.root, path).is_some_and(|level| self.levels.contains(&level)))
     }
 
+    /// Returns all paths that the cache can have, if nodes have these `names`.
+    pub(super) fn possible_paths(&self, names: &[&str]) -> Vec<String> {
+        let mut paths = Vec::new();
+        let mut of_level = vec![self.root.to_owned()];
+        for level in 0..=*self.levels.end() {
+            if self.levels.contains(&level) {
+                paths.extend_from_slice(&of_level);
+            }
+            of_level =
+                of_level.iter().flat_map(|parent| names.iter().map(move |name| format!("{parent}/{name}"))).collect();
+        }
+        paths
+    }
+
     /// Checks that the tree equals the committed one, once nothing changes any more.
     pub(super) fn check_at_rest(&self, oracle: &Oracle) -> Result<(), String> {
         if !self.is_synced {

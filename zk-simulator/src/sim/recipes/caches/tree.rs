@@ -5,10 +5,15 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
-use zk_proto::recipes::{CacheEvents, ChildrenCache, TreeCache};
+use zk_proto::{
+    client::Client,
+    path,
+    recipes::{CacheEvents, ChildrenCache, TreeCache},
+};
 
-use super::{edit_randomly, replay::Replay};
+use super::{edit_once, edit_randomly, replay::Replay};
 use crate::sim::futures::{cancel_after_polls, now_or_never, until_phase};
+use crate::sim::recipes::catch_up;
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{ClientEnded, NO_POLL_LIMIT};
@@ -17,13 +22,24 @@ use crate::sim::{Oracle, Phase, Violation};
 const PARENT: &str = "/parent";
 const ROOT: &str = "/tree";
 const DEPTH: usize = 3;
+const TREE_NAMES: [&str; 3] = ["a", "b", "c"];
+const CHILD_NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+const BATCHED_READS: &str = "catches up with batched reads";
 
 workload! {
     /// Caches of the children of a node.
     pub struct ChildrenCaching;
     name: "children-cache",
     script: Caches { uses_tree_caches: false, final_caches: Registry::default() },
+    runs_on_3_4: true,
     must_cover: [
+        catch_up::CAUGHT_UP,
+        catch_up::ON_3_4,
+        catch_up::ON_3_9,
+        catch_up::AFTER_DISCONNECT,
+        catch_up::AFTER_EXPIRY,
+        BATCHED_READS,
         "added",
         "added before everything was read",
         "updated",
@@ -49,7 +65,14 @@ workload! {
     pub struct TreeCaching;
     name: "tree-cache",
     script: Caches { uses_tree_caches: true, final_caches: Registry::default() },
+    runs_on_3_4: true,
     must_cover: [
+        catch_up::CAUGHT_UP,
+        catch_up::ON_3_4,
+        catch_up::ON_3_9,
+        catch_up::AFTER_DISCONNECT,
+        catch_up::AFTER_EXPIRY,
+        BATCHED_READS,
         "added",
         "added before everything was read",
         "updated",
@@ -87,11 +110,12 @@ impl Script for Caches {
         for _ in 0..worker.random_between(1, 2) {
             worker.spawn(worker.clone().use_caches());
         }
+        worker.spawn(worker.clone().catch_up());
         if worker.shared.uses_tree_caches {
-            worker.spawn(edit_randomly(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
+            worker.spawn(edit_randomly(worker.task.clone(), &[ROOT], &TREE_NAMES, DEPTH));
         } else {
             // A depth of 2 also changes grandchildren, which the cache must ignore.
-            worker.spawn(edit_randomly(worker.task.clone(), &[PARENT], &["a", "b", "c", "d", "e"], 2));
+            worker.spawn(edit_randomly(worker.task.clone(), &[PARENT], &CHILD_NAMES, 2));
         }
     }
 
@@ -157,8 +181,11 @@ impl Worker<Caches> {
     /// exists when faults end is kept, so that `check_at_rest` can compare it with the final tree.
     async fn use_caches(self) {
         while !self.has_client_ended() {
-            let (cache, mut replay) =
-                if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
+            let (cache, mut replay) = if self.shared.uses_tree_caches {
+                self.start_tree(&self.client)
+            } else {
+                self.start_children(&self.client)
+            };
             let mut events = cache.events();
             for _ in 0..self.random_between(1, 60) {
                 if self.have_faults_ended() || self.make_random_call(&cache, &mut events, &mut replay).await.is_break()
@@ -180,6 +207,52 @@ impl Worker<Caches> {
         self.wait_for_shutdown().await;
     }
 
+    /// Starts a cache, calls `caught_up` a few times, and starts over.
+    async fn catch_up(self) {
+        while self.may_start_work() {
+            // A rare padded node breaks this promise, and ends the batching in its session.
+            let batches_reads = self.count_if(self.once_in(2), BATCHED_READS);
+            let client = if batches_reads { self.client.with_small_nodes(64) } else { self.client.clone() };
+            match if self.shared.uses_tree_caches { self.start_tree(&client) } else { self.start_children(&client) } {
+                (Cache::Tree(cache), replay) => self.catch_up_tree(&cache, &replay.possible_paths(&TREE_NAMES)).await,
+                (Cache::Children(cache), replay) => {
+                    self.catch_up_children(&cache, &replay.possible_paths(&CHILD_NAMES)).await;
+                }
+            }
+        }
+    }
+
+    async fn catch_up_tree(&self, cache: &TreeCache, paths: &[String]) {
+        self.catch_up_repeatedly(
+            ROOT,
+            async || edit_once(self, ROOT, &TREE_NAMES, DEPTH).await,
+            async || cache.caught_up().await,
+            |view, promise| {
+                let is_readable = |path: &&String| !path::ancestors(path).any(|node| view.errors().contains_key(node));
+                for path in paths.iter().filter(is_readable) {
+                    promise.check(path, view.get(path).map(|node| node.stat.mzxid));
+                }
+            },
+        )
+        .await;
+    }
+
+    async fn catch_up_children(&self, cache: &ChildrenCache, paths: &[String]) {
+        self.catch_up_repeatedly(
+            PARENT,
+            async || edit_once(self, PARENT, &CHILD_NAMES, 1).await,
+            async || cache.caught_up().await,
+            |view, promise| {
+                promise.check_with(PARENT, view.has_parent(), |node| node.is_some());
+                let is_readable = |path: &&String| view.errors().all(|(denied, _)| denied != *path);
+                for path in paths.iter().filter(is_readable) {
+                    promise.check(path, view.get(path::name(path)).map(|node| node.stat.mzxid));
+                }
+            },
+        )
+        .await;
+    }
+
     /// Registers a cache for `check_at_rest`, and keeps checking its events.
     async fn keep_until_the_end(&self, cache: Cache, events: &mut CacheEvents, replay: Replay) {
         self.count("kept until the end");
@@ -190,19 +263,19 @@ impl Worker<Caches> {
         }
     }
 
-    fn start_children(&self) -> (Cache, Replay) {
+    fn start_children(&self, client: &Client) -> (Cache, Replay) {
         let has_data = !self.once_in(4);
         let cache = match has_data {
-            true => ChildrenCache::new(&self.client, PARENT),
-            false => ChildrenCache::without_data(&self.client, PARENT),
+            true => ChildrenCache::new(client, PARENT),
+            false => ChildrenCache::without_data(client, PARENT),
         };
         (Cache::Children(cache.expect("the path is valid")), Replay::new(PARENT, 1..=1, has_data))
     }
 
     /// Starts a tree cache with random options.
-    fn start_tree(&self) -> (Cache, Replay) {
+    fn start_tree(&self, client: &Client) -> (Cache, Replay) {
         let depth = self.choose(&[0, 1, DEPTH, DEPTH]);
-        let mut builder = TreeCache::builder(&self.client, ROOT).expect("the path is valid").max_depth(depth);
+        let mut builder = TreeCache::builder(client, ROOT).expect("the path is valid").max_depth(depth);
         let max_reads_in_flight = self.choose(&[1, 3, 64]);
         builder = builder.window(max_reads_in_flight);
         // The cache uses either watches on each node, or one recursive watch.
@@ -291,8 +364,8 @@ impl Worker<Caches> {
         ControlFlow::Continue(())
     }
 
-    /// Checks that `synced`, which waits until the cache has read everything, returns a current
-    /// view.
+    /// Checks that `synced`, which waits until the cache has read everything, returns a view that
+    /// is not stale.
     async fn wait_until_synced(&self, cache: &Cache) {
         let is_current = match cache {
             Cache::Children(cache) => {

@@ -11,6 +11,7 @@ use zk_proto::{
 
 use super::{Decimal, INVALID_DATA, Seen, has_value};
 use crate::sim::check::exceptions::CallScope;
+use crate::sim::recipes::catch_up;
 use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
@@ -31,6 +32,7 @@ workload! {
     name: "maps",
     script: Maps,
     must_cover: [
+        catch_up::CAUGHT_UP,
         // Views.
         "seen",
         "seen stale",
@@ -62,6 +64,7 @@ impl Script for Maps {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().watch());
+        worker.spawn(worker.clone().catch_up());
         for _ in 0..2 {
             worker.spawn(worker.clone().write_randomly());
         }
@@ -84,6 +87,26 @@ impl Worker<Maps> {
             self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
         self.wait_for_shutdown().await;
+    }
+
+    async fn catch_up(self) {
+        while self.may_start_work() {
+            let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
+            self.catch_up_repeatedly(
+                MAP,
+                async || _ = self.client.set_data(&format!("{MAP}/{}", self.choose(&KEYS)), b"1").await,
+                async || map.caught_up().await,
+                |view, promise| {
+                    for key in KEYS {
+                        let set_by = view.entry(key).map(|entry| entry.set_by());
+                        promise.check_with(&format!("{MAP}/{key}"), set_by, |node| {
+                            node.filter(|node| has_value(node)).map(|node| node.mzxid)
+                        });
+                    }
+                },
+            )
+            .await;
+        }
     }
 
     /// Checks each entry that has changed between two consecutive views of one subscriber.

@@ -6,6 +6,7 @@ use zk_proto::recipes::{SharedValue, SharedView};
 
 use super::{Decimal, INVALID_DATA, Seen};
 use crate::sim::Oracle;
+use crate::sim::recipes::catch_up;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
 use crate::sim::recipes::views::{Subscriber, was_compare_and_set_valid};
@@ -21,6 +22,7 @@ workload! {
     name: "values",
     script: Values,
     must_cover: [
+        catch_up::CAUGHT_UP,
         // What a view has shown.
         "seen",
         "seen stale",
@@ -47,6 +49,7 @@ impl Script for Values {
             worker.spawn(worker.clone().watch(path));
             worker.spawn(worker.clone().write_randomly(path));
         }
+        worker.spawn(worker.clone().catch_up(VALUES[0]));
     }
 }
 
@@ -71,6 +74,19 @@ impl Worker<Values> {
             self.follow_views(&scope, MAX_CHANGES, subscriber).await;
         }
         self.wait_for_shutdown().await;
+    }
+
+    async fn catch_up(self, path: &str) {
+        while self.may_start_work() {
+            let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
+            self.catch_up_repeatedly(
+                path,
+                async || _ = self.client.set_data(path, b"1").await,
+                async || value.caught_up().await,
+                |view, promise| promise.check(path, view.set_by()),
+            )
+            .await;
+        }
     }
 
     fn check_value_view(&self, path: &str, previous: &SharedView<u64>, view: &SharedView<u64>) {
