@@ -215,7 +215,7 @@ impl Server {
     /// see follows from it.
     pub fn set_sequence(&mut self, path: &str, next: i32) -> bool {
         let Some(node) = self.tree.get_mut(path) else { return false };
-        node.sequence_counter = next;
+        node.sequence_counter = next.into();
         true
     }
 }

@@ -62,6 +62,7 @@ pub enum Version {
     ///   the node or not. The event of a recursive watch has the watched path, not that of the
     ///   changed node.
     /// * TTL nodes cannot have children.
+    /// * The sequence counter has 64 bits, so number 2147483648 follows 2147483647.
     /// * In a `multiRead`, the result of a failed read has no body. Its header has the read's
     ///   operation code and the error.
     /// * In a multi, the result for a container or TTL node has the operation code of its request.

@@ -61,7 +61,7 @@ impl Tree {
             mtime: stat.mtime,
             version: stat.version,
             // Unlike the `cversion` that clients see, the stored one counts only creates.
-            sequence_counter: stat.cversion,
+            sequence_counter: stat.cversion.into(),
             aversion: stat.aversion,
             ..Node::new(node.data.as_deref().map(Into::into), acl, owner, stat.czxid, stat.ctime)
         };

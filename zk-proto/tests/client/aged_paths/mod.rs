@@ -1,6 +1,7 @@
 //! Recipes on a path whose sequence counter runs out while several clients use it.
 
 mod holders;
+mod on_keeper;
 mod queues;
 
 use crate::prelude::*;

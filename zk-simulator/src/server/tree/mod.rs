@@ -79,7 +79,7 @@ pub(super) struct Creation {
     pub(super) owner: Owner,
     /// The parent's sequence counter after the creation. `create` only ever raises the counter, so
     /// a counter at `i32::MAX` stays there instead of wrapping around.
-    pub(super) parent_sequence: i32,
+    pub(super) parent_sequence: i64,
 }
 
 /// What the caller needs to know of a deleted node to fire watches and update its session.
@@ -368,7 +368,7 @@ mod tests {
         assert!(tree.interned_acls.len() < 100, "{} ACLs are kept", tree.interned_acls.len());
     }
 
-    fn create(tree: &mut Tree, path: &str, parent_sequence: i32, zxid: Zxid) {
+    fn create(tree: &mut Tree, path: &str, parent_sequence: i64, zxid: Zxid) {
         let acl = tree.intern_acl(Acl::open().into());
         let creation = Creation { path: path.into(), data: None, acl, owner: Owner::None, parent_sequence };
         assert!(tree.create(creation, zxid, 0).is_some());

@@ -43,8 +43,8 @@ pub(crate) struct Node {
     pub(crate) ctime: i64,
     pub(crate) mtime: i64,
     pub(crate) version: i32,
-    /// How many children were ever created.
-    pub(crate) sequence_counter: i32,
+    /// How many children were ever created. Only `Keeper26` counts beyond `i32::MAX`.
+    pub(crate) sequence_counter: i64,
     /// How many times a child's data was set, which ClickHouse Keeper adds to `cversion`. Stays
     /// zero when the server imitates ZooKeeper.
     pub(crate) child_data_changes: i32,
@@ -79,7 +79,9 @@ impl Node {
     /// sessions appear as owners.
     pub(crate) fn stat(&self) -> Stat {
         let num_children = i32::try_from(self.children.len()).unwrap_or(i32::MAX);
-        let children_created = self.sequence_counter;
+        // `cversion` has 32 bits on every server, and wraps.
+        let [low_bytes @ .., _, _, _, _] = self.sequence_counter.to_le_bytes();
+        let children_created = i32::from_le_bytes(low_bytes);
         let children_deleted = children_created.wrapping_sub(num_children);
         Stat {
             czxid: self.czxid,

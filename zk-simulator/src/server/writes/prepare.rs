@@ -77,7 +77,7 @@ pub(crate) enum CreateKind {
 /// sequential names) are the values after the change.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_sequence: i32 },
+    Create { kind: CreateKind, path: String, data: Option<Bytes>, acl: AclList, owner: Owner, parent_sequence: i64 },
     Delete { path: String },
     SetData { path: String, data: Option<Bytes>, version: i32 },
     SetAcl { path: String, acl: AclList, version: i32 },
@@ -88,7 +88,7 @@ pub(crate) enum Change {
 #[derive(Clone)]
 struct NodeState {
     version: i32,
-    sequence_counter: i32,
+    sequence_counter: i64,
     aversion: i32,
     owner: Owner,
     children: usize,
@@ -247,7 +247,11 @@ impl<'a> WriteValidator<'a> {
             CreateKind::Plain | CreateKind::WithStat if create.mode.is_ephemeral() => Owner::Session(self.session),
             CreateKind::Plain | CreateKind::WithStat => Owner::None,
         };
-        let parent_sequence = parent_node.sequence_counter.wrapping_add(1);
+        // The counter has 32 bits, except in current ClickHouse Keeper (ClickHouse#99120).
+        let parent_sequence = match i32::try_from(parent_node.sequence_counter) {
+            Ok(counter) if self.options.version != Version::Keeper26 => counter.wrapping_add(1).into(),
+            _ => parent_node.sequence_counter + 1,
+        };
         Ok(Change::Create {
             kind: create.kind,
             path,
