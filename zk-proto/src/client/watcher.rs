@@ -64,7 +64,8 @@ impl Watcher {
     ///
     /// The last item before `None` is an error that says why the watch ended. A one-shot watch that
     /// has fired ends without such an error, so **a loop over `next` sees only one change**. The
-    /// client logs a warning the first time that this happens; [`changed`](Self::changed) avoids it.
+    /// client logs a warning the first time that such a loop ends. To follow a node, read and watch
+    /// it again after each [`changed`](Self::changed), or use a persistent watch or a cache.
     ///
     /// This method is cancel safe: no event is lost if the future is dropped.
     pub async fn next(&mut self) -> Option<Result<WatchedEvent, WatchEnd>> {

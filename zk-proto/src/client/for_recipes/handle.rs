@@ -128,6 +128,34 @@ impl Client {
         self.session_ref.shared.lock().recipes.high_counters.insert(server_path)
     }
 
+    /// Notes that the client checks the ACL of the dead letters at `path`. Returns whether that is
+    /// new.
+    pub(crate) fn note_dead_letters(&self, path: &str) -> bool {
+        /// A program may use a new queue for each job. Forgetting a path only repeats its check.
+        const MAX_PATHS: usize = 1_024;
+
+        let server_path: String = self.root().to_server(path).into();
+        let mut state = self.session_ref.shared.lock();
+        let checked = &mut state.recipes.checked_dead_letters;
+        if checked.len() >= MAX_PATHS && !checked.contains(&server_path) {
+            checked.clear();
+        }
+        checked.insert(server_path)
+    }
+
+    /// Notes that a leading candidate was dropped unchecked. Returns whether it is the first.
+    pub(crate) fn note_unchecked_candidate(&self) -> bool {
+        let mut state = self.session_ref.shared.lock();
+        let is_first = !state.recipes.had_unchecked_candidate;
+        state.recipes.had_unchecked_candidate = true;
+        is_first
+    }
+
+    /// Lets `change` update [`Metrics::idle_leaders`](crate::metrics::Metrics::idle_leaders).
+    pub(crate) fn with_idle_leaders(&self, change: impl FnOnce(&mut usize)) {
+        change(&mut self.session_ref.shared.lock().recipes.idle_leaders);
+    }
+
     /// Returns whether the program has closed the client. A recipe that ends for that reason has
     /// not failed.
     pub(crate) fn was_closed(&self) -> bool {

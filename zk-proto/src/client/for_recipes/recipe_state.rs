@@ -32,6 +32,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) undeleted_nodes: usize,
     /// The number of guards that lack the permission to confirm their node.
     pub(super) denied_holders: usize,
+    /// The number of candidates that have led outside `lead` for a session timeout.
+    pub(super) idle_leaders: usize,
     /// Whether the client has warned of a candidate that was dropped unchecked.
     pub(super) had_unchecked_candidate: bool,
     /// The server path of the last queue item whose ACL the client has warned of.
@@ -63,6 +65,7 @@ impl RecipeState {
         Metrics {
             undeleted_nodes: self.undeleted_nodes,
             denied_holders: self.denied_holders,
+            idle_leaders: self.idle_leaders,
             locks_lost: self.failure_counts.locks_lost,
             leaderships_lost: self.failure_counts.leaderships_lost,
             kept_node_failures: self.failure_counts.kept_node_failures,

@@ -27,18 +27,6 @@ impl Client {
         last != Some(server_path)
     }
 
-    /// Notes that the client checks the ACL of the dead letters at `path`. Returns whether that is
-    /// new.
-    pub(crate) fn note_dead_letters(&self, path: &str) -> bool {
-        let server_path = self.root().to_server(path).into();
-        self.session_ref.shared.lock().recipes.checked_dead_letters.insert(server_path)
-    }
-
-    /// Notes that a leading candidate was dropped unchecked. Returns whether it is the first.
-    pub(crate) fn note_unchecked_candidate(&self) -> bool {
-        !core::mem::replace(&mut self.session_ref.shared.lock().recipes.had_unchecked_candidate, true)
-    }
-
     /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
     /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {

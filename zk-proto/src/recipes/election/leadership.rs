@@ -2,9 +2,10 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+use super::usage::Usage;
 use crate::{
     SessionId,
     client::Error,
@@ -83,23 +84,8 @@ pub struct Term {
     path: Arc<str>,
     session: SessionId,
     pub(super) cursor: LossCursor,
-    /// The candidate's mark, if `Candidate::gained` has returned this term.
-    pub(super) check_mark: Option<CheckMark>,
-}
-
-/// Whether the program has ever checked a candidate's leadership, or used its term as a fence. A
-/// candidate that is a temporary is dropped before the program can do either.
-#[derive(Clone, Debug, Default)]
-pub(super) struct CheckMark(Arc<AtomicBool>);
-
-impl CheckMark {
-    pub(super) fn set(&self) {
-        self.0.store(true, Relaxed);
-    }
-
-    pub(super) fn is_set(&self) -> bool {
-        self.0.load(Relaxed)
-    }
+    /// Shared with the candidate, if `Candidate::gained` has returned this term.
+    pub(super) usage: Option<Arc<Usage>>,
 }
 
 /// Lets `Candidate::changed` notice that a [`Term`] was interrupted and has already resumed.
@@ -134,18 +120,18 @@ impl Eq for Term {}
 
 impl Term {
     pub(super) fn new(token: FencingToken, path: &str, session: SessionId) -> Self {
-        Self { token, path: path.into(), session, cursor: LossCursor::default(), check_mark: None }
+        Self { token, path: path.into(), session, cursor: LossCursor::default(), usage: None }
     }
 
-    fn mark_as_fence(&self) {
-        if let Some(mark) = &self.check_mark {
-            mark.set();
+    fn record_use_as_fence(&self) {
+        if let Some(usage) = &self.usage {
+            usage.record_check();
         }
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.
     pub fn fencing_token(&self) -> FencingToken {
-        self.mark_as_fence();
+        self.record_use_as_fence();
         self.token
     }
 
@@ -166,7 +152,7 @@ impl Term {
     /// same name, and the check would pass. Use
     /// [`Candidate::transaction`](super::Candidate::transaction) in that case.
     pub fn check(&self) -> Op<'_> {
-        self.mark_as_fence();
+        self.record_use_as_fence();
         Op::Check { path: &self.path, version: Version::Any }
     }
 }

@@ -12,7 +12,6 @@ use std::{
     future::{pending, poll_fn},
     sync::Arc,
     task::{Poll, Wake},
-    time::Duration,
 };
 
 use super::{
@@ -21,8 +20,7 @@ use super::{
 };
 use crate::{
     client::{Client, Error},
-    recipes::support::{registry::Registry, report::Report, wakers::Wakers},
-    session::State,
+    recipes::support::{registry::Registry, report::Report, session::session_timeout_once_connected, wakers::Wakers},
 };
 
 /// The wakers of pending acquires. Each client has one.
@@ -70,15 +68,6 @@ fn mark_as_warned(guard: &StatusReader) -> bool {
         shared.has_warned_of_blocking = true;
         is_first
     })
-}
-
-async fn session_timeout_once_connected(client: &Client) -> Option<Duration> {
-    let mut states = client.states();
-    loop {
-        if let State::Connected { timeout, .. } = states.next().await? {
-            return Some(timeout);
-        }
-    }
 }
 
 /// Waits until the client has a guard below `parent` that has been in doubt and keeps its node.

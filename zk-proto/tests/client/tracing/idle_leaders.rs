@@ -1,4 +1,4 @@
-//! The warning about a candidate that leads although its `lead` loop has ended.
+//! The warning and the gauge for a candidate that leads although its `lead` loop has ended.
 
 use std::future::pending;
 
@@ -80,9 +80,43 @@ fn candidates_that_are_used_correctly_do_not_warn() {
         for _ in 0..6 {
             lead_once(&with_pauses).await;
             env.sleep_ms(SESSION_MILLIS - 1_000).await;
+            assert_eq!(env.client.metrics().idle_leaders, 0);
         }
 
         assert!(without_lead.is_leading() && with_long_job.is_leading());
         assert_eq!(warnings(recorder), [""; 0]);
+    });
+}
+
+#[test]
+fn an_idle_leader_is_counted_in_each_term_until_it_works_or_leaves() {
+    run(async |env| {
+        let idle_leaders = || env.client.metrics().idle_leaders;
+        let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
+        lead_once(&candidate).await;
+        candidate.gained().await.unwrap();
+
+        env.sleep_ms(SESSION_MILLIS - 1).await;
+        assert_eq!(idle_leaders(), 0);
+        env.sleep_ms(2).await;
+        assert!(env.client.metrics().to_prometheus().contains("\nzk_idle_leaders 1\n"));
+
+        env.expire(&env.client);
+        env.wait_for_retries().await;
+        assert_eq!(idle_leaders(), 0);
+        env.sleep_ms(SESSION_MILLIS).await;
+        assert_eq!(idle_leaders(), 1);
+
+        let job = async |_| {
+            env.sleep_ms(1).await;
+            idle_leaders()
+        };
+        assert_eq!(candidate.lead(job).await, Ok(LeadOutcome::Done(0)));
+        env.sleep_ms(2 * SESSION_MILLIS).await;
+        assert_eq!(idle_leaders(), 1);
+
+        candidate.withdraw();
+        env.sleep_ms(1).await;
+        assert_eq!(idle_leaders(), 0);
     });
 }

@@ -1,6 +1,7 @@
-//! The warning and the metric for a watcher that drops its unread events.
+//! The warning and the metric for a watcher that drops its unread events, and the warning about a
+//! loop over a one-shot watcher.
 
-use zk_proto::session::WatchedEventKind;
+use zk_proto::{client::Watcher, session::WatchedEventKind};
 
 use super::{Recorder, with_recorder};
 use crate::prelude::*;
@@ -85,5 +86,48 @@ fn the_watchers_of_recipes_are_neither_counted_nor_logged() {
 
         assert_eq!(env.client.metrics().watcher_overflows, 0);
         assert_eq!(recorder.take_matching("watcher"), [""; 0]);
+    });
+}
+
+async fn fired_watcher(env: &TestEnv) -> Watcher {
+    let (_, _, watcher) = env.client.get_data("/").watch().await.unwrap();
+    write(env, "/", 1).await;
+    watcher
+}
+
+#[test]
+fn a_loop_over_a_one_shot_watcher_warns_once_for_each_client() {
+    const WARNING: &str =
+        "WARN `next` called on a one-shot watch that has fired; read and watch again, or use `add_watch` or a cache";
+    run_with_short_queues(async |env, recorder| {
+        *recorder.client.lock().unwrap() = Some(env.client.clone());
+        for expected in [&[WARNING][..], &[]] {
+            let mut watcher = fired_watcher(&env).await;
+
+            while watcher.next().await.is_some() {}
+
+            assert_eq!(recorder.take_matching("one-shot"), expected);
+        }
+        *recorder.client.lock().unwrap() = None;
+    });
+}
+
+#[test]
+fn other_ends_of_a_watcher_do_not_warn() {
+    run_with_short_queues(async |env, recorder| {
+        fired_watcher(&env).await.next().await.unwrap().unwrap();
+        let mut watcher = fired_watcher(&env).await;
+        while watcher.changed().await.is_ok() {}
+        assert_eq!(futures_util::StreamExt::count(fired_watcher(&env).await).await, 1);
+
+        let (_, unfired) = env.client.exists("/missing").watch().await.unwrap();
+        let persistent = env.client.add_watch("/", AddWatchMode::Persistent).await.unwrap();
+        write(&env, "/", 1).await;
+        env.client.close().await;
+        for mut watcher in [unfired, persistent] {
+            while watcher.next().await.is_some() {}
+        }
+
+        assert_eq!(recorder.take_matching("one-shot"), [""; 0]);
     });
 }

@@ -56,7 +56,8 @@ pub(crate) fn warn_of_open_dead_letters(client: &Client, queue: Arc<str>, dead: 
     }
     client.spawn(|client| async move {
         let perms = join(world_perms(&client, &queue), world_perms(&client, &dead)).await;
-        if matches!(perms, (Some(of_queue), Some(of_dead)) if !of_queue.contains(of_dead)) {
+        let (Some(queue_perms), Some(dead_perms)) = perms else { return };
+        if !queue_perms.contains(dead_perms) {
             Report::OpenDeadLetters.emit(&client, &dead);
         }
     });

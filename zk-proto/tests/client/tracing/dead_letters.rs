@@ -1,0 +1,85 @@
+//! The warning about dead letters that are more open than their queue.
+
+use super::record_recipes;
+use crate::prelude::*;
+
+const WARNING: &str = "WARN dead letters are open to all clients, unlike their queue; change their ACL, and set the \
+                       queue's `acl` path=\"/app/q-dead/entries\"";
+
+fn private() -> Vec<Acl> {
+    vec![Acl::creator(Perms::ALL)]
+}
+
+fn readable_by_all() -> Vec<Acl> {
+    vec![Acl::creator(Perms::ALL), Acl::anyone(Perms::READ)]
+}
+
+/// Creates the nodes of a work queue, as an operator would.
+async fn create_queue(env: &TestEnv, path: &str, acl: &[Acl]) {
+    env.client.add_auth(AuthInfo::digest("worker", "example")).await.unwrap();
+    for child in ["", "/entries", "/taken"] {
+        env.client.create(&format!("{path}{child}"), b"").acl(acl).await.unwrap();
+    }
+}
+
+async fn divert_items(queue: &WorkQueue, count: usize) {
+    for _ in 0..count {
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        assert_eq!(queue.take().await.unwrap().divert().await, Ok(Settled::Done));
+    }
+}
+
+#[test]
+fn only_dead_letters_that_are_more_open_than_their_queue_warn_and_only_once() {
+    let cases = [
+        (Some(private()), None, &[WARNING][..]),
+        (Some(readable_by_all()), None, &[WARNING]),
+        (Some(private()), Some(readable_by_all()), &[WARNING]),
+        (Some(private()), Some(private()), &[]),
+        (Some(readable_by_all()), Some(readable_by_all()), &[]),
+        (None, None, &[]),
+    ];
+    for (queue_acl, dead_acl, expected) in cases {
+        record_recipes(async |env, recorder| {
+            for (path, acl) in [("/q", &queue_acl), ("/q-dead", &dead_acl)] {
+                if let Some(acl) = acl {
+                    create_queue(&env, path, acl).await;
+                }
+            }
+
+            for _ in 0..2 {
+                divert_items(&WorkQueue::new(&env.client, "/q").unwrap(), 2).await;
+            }
+
+            assert_eq!(recorder.take_above_debug(&env).await, expected, "{queue_acl:?}, {dead_acl:?}");
+        });
+    }
+}
+
+#[test]
+fn a_queue_with_an_acl_protects_its_dead_letters_and_does_not_warn() {
+    record_recipes(async |env, recorder| {
+        create_queue(&env, "/q", &private()).await;
+
+        divert_items(&WorkQueue::new(&env.client, "/q").unwrap().acl(&private()), 1).await;
+
+        assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
+        let listed = env.other_client.get_children("/app/q-dead/entries").await;
+        assert_eq!(listed.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    });
+}
+
+#[test]
+fn an_item_that_runs_out_of_attempts_warns_even_if_the_client_closes_at_once() {
+    record_recipes(async |env, recorder| {
+        create_queue(&env, "/q", &private()).await;
+        let queue = WorkQueue::new(&env.client, "/q").unwrap().divert_after(1);
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        queue.take().await.unwrap().nack().await.unwrap();
+
+        assert!(queue.try_take().await.unwrap().is_none());
+        env.client.close().await;
+
+        assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
+    });
+}
