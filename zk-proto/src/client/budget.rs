@@ -2,14 +2,22 @@
 //!
 //! A loop over a backlog of events, or over the errors of an ended client, never waits. It would
 //! keep the runtime from running the driver, and could not be cancelled. So such results spend the
-//! task's cooperative budget, if the runtime has one.
+//! task's cooperative budget, if the runtime has one. A counter in the client would not do: the
+//! runtime would take its yields for ordinary wakes, and neither poll its timers nor keep the order
+//! of a biased `select!`.
 //!
 //! A stream pays for an item when it is polled for the next one. So its first item is never
-//! delayed, and polling an idle stream is free. Waits for the loss of a lock never pay: the guarded
-//! work would run on meanwhile. Walks and bulk writes do not pay either: they have to wait after
-//! about 1,000 results anyway.
+//! delayed, and polling an idle stream is free. These never pay:
+//!
+//! * A successful call, because it has waited for its reply.
+//! * A wait for the loss of a lock, because the guarded work would continue during the yield.
+//! * Walks and bulk writes, because they have to wait after about 1,000 results anyway.
+//! * Recipes' background tasks, because they would use up the budget of the driver's task.
 
-use core::task::{Context, Poll};
+use core::{
+    future::poll_fn,
+    task::{Context, Poll},
+};
 
 use super::{Client, handle::Caller};
 
@@ -20,29 +28,38 @@ pub(super) type Spend = fn(&mut Context<'_>, u8) -> Poll<()>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Budget(pub(super) Option<Spend>);
 
-/// Whether a result has yet to be paid for, and if so, how often the task has yielded for it.
+/// The unit of budget that a future or stream may owe for a result.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Debt(Option<u8>);
+pub(crate) enum Debt {
+    #[default]
+    Paid,
+    Owed {
+        /// How often the task has already yielded for this result.
+        yields: u8,
+    },
+}
 
 impl Debt {
-    pub(crate) const ONE: Self = Self(Some(0));
+    pub(crate) const ONE: Self = Self::Owed { yields: 0 };
 
-    /// Spends one unit of `budget`, if one is owed.
+    /// Spends one unit of `budget`, if one is owed. Returns `Pending` if the task must yield first.
     #[inline]
     pub(crate) fn poll_pay(&mut self, budget: Budget, cx: &mut Context<'_>) -> Poll<()> {
-        let (Some(yields), Some(spend)) = (self.0.take(), budget.0) else { return Poll::Ready(()) };
+        let Self::Owed { yields } = *self else { return Poll::Ready(()) };
         // A waker without data belongs to no task. Its caller, such as `now_or_never`, would take
         // a yield to mean that there is no result.
-        if cx.waker().data().is_null() || spend(cx, yields).is_ready() {
-            return Poll::Ready(());
+        let is_in_task = !cx.waker().data().is_null();
+        if is_in_task && budget.0.is_some_and(|spend| spend(cx, yields).is_pending()) {
+            *self = Self::Owed { yields: yields.saturating_add(1) };
+            return Poll::Pending;
         }
-        self.0 = Some(yields.saturating_add(1));
-        Poll::Pending
+        *self = Self::Paid;
+        Poll::Ready(())
     }
 }
 
 impl Client {
-    /// Recipes' background tasks run in the driver's task, and must not use up its budget.
+    /// Returns the budget that the results of this handle spend.
     pub(crate) fn budget(&self) -> Budget {
         if self.caller == Caller::RecipeTask { Budget::default() } else { self.session_ref.shared.budget() }
     }
@@ -51,6 +68,6 @@ impl Client {
     /// get again without waiting.
     pub(crate) fn spend_budget(&self) -> impl Future<Output = ()> {
         let mut debt = Debt::ONE;
-        core::future::poll_fn(move |cx| debt.poll_pay(self.budget(), cx))
+        poll_fn(move |cx| debt.poll_pay(self.budget(), cx))
     }
 }

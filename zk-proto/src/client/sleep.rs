@@ -43,7 +43,7 @@ impl Sleep {
             timer
         });
         // The end of a `When::Lapse` timer reports a loss, which must not be delayed.
-        let debt = if matches!(when, When::In(_) | When::At(_)) { Debt::ONE } else { Debt::default() };
+        let debt = if matches!(when, When::In(_) | When::At(_)) { Debt::ONE } else { Debt::Paid };
         Self { shared: shared.clone(), timer, debt }
     }
 }
