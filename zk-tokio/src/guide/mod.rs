@@ -1,5 +1,8 @@
 #![doc = include_str!("index.md")]
 
+#[doc = include_str!("everyday_tasks.md")]
+pub mod everyday_tasks {}
+
 #[doc = include_str!("first_program.md")]
 pub mod first_program {}
 

@@ -8,15 +8,21 @@ mod outages;
 // Cargo cannot link a test against examples, so this includes their source.
 #[path = "../../../../examples"]
 mod examples {
+    pub(super) mod children;
+    pub(super) mod counter;
+    pub(super) mod create_or_update;
     pub(super) mod dashboard;
     pub(super) mod export_tree;
     pub(super) mod fenced_lock;
     pub(super) mod graceful_shutdown;
+    pub(super) mod leader;
     pub(super) mod leader_worker;
     #[cfg(feature = "json")]
     pub(super) mod live_config;
+    pub(super) mod locked_update;
     #[cfg(feature = "json")]
     pub(super) mod metadata_store;
+    pub(super) mod peers;
     pub(super) mod quickstart;
     #[cfg(feature = "discovery")]
     pub(super) mod registry;
@@ -37,11 +43,11 @@ use tokio::{
     task::JoinSet,
 };
 use zk_testing::tokio::{Cluster, explore};
-use zk_tokio::recipes::{FencingToken, Group, Lock, Put, WorkQueue};
+use zk_tokio::recipes::{AtomicNumber, ChildrenCache, FencingToken, Group, Lock, Put, WorkQueue};
 
 use crate::explore::{
-    TestResult, child_count, explore_with_budget, is_caused_by_fault, node_text, retry_on_fault, set_up_nodes,
-    sleep_secs,
+    TestResult, child_count, cluster_with_latency, explore_with_budget, is_caused_by_fault, node_text, retry_on_fault,
+    set_up_nodes, sleep_secs,
 };
 
 /// Long enough for any fault to end, and for the program to recover.
@@ -173,6 +179,57 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
         assert!(disk.write("earlier", first.token.min(second.token)).is_err());
         Ok(())
     });
+}
+
+#[test]
+fn a_stored_text_is_in_its_node_whether_or_not_that_existed() {
+    explore(async |cluster: Cluster| -> TestResult {
+        let client = cluster.connect().await?;
+
+        for text in ["created", "updated"] {
+            retry_on_fault(|| create_or_update::store(&client, "/search/motd", text)).await?;
+            assert_eq!(node_text(&cluster, "/search/motd").as_deref(), Some(text));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_run_of_the_counter_counts_once() {
+    explore(async |cluster: Cluster| -> TestResult {
+        let counted = counter::count(&cluster.connect().await?).await;
+
+        let total = AtomicNumber::new(&cluster.reliable().connect().await?, "/search/runs")?.get().await?;
+        match counted {
+            Ok(number) => assert_eq!((number, total), (1, 1)),
+            Err(error) => assert!(total <= 1, "{error}"),
+        }
+        Ok(())
+    });
+}
+
+/// With so many values, a cache is still reading one holder's writes when the next holder begins.
+#[tokio::test(start_paused = true)]
+async fn updates_of_cached_values_under_a_lock_lose_no_addition() -> TestResult {
+    let cluster = cluster_with_latency();
+    let paths: Vec<String> = (0..500).map(|number| format!("/quotas/{number}")).collect();
+    set_up_nodes(&cluster, &Vec::from_iter(paths.iter().map(|path| (path.as_str(), "0")))).await?;
+    let add_three = async || -> TestResult {
+        let client = cluster.connect().await?;
+        let lock = Lock::new(&client, "/lock")?;
+        let quotas = ChildrenCache::new(&client, "/quotas")?;
+        for _ in 0..3 {
+            locked_update::add_one(&lock, &quotas).await?;
+        }
+        Ok(())
+    };
+
+    tokio::try_join!(add_three(), add_three())?;
+
+    for path in &paths {
+        assert_eq!(node_text(&cluster, path).as_deref(), Some("6"), "{path}");
+    }
+    Ok(())
 }
 
 /// Checks the Prometheus text that the examples `metrics` and `service` export.

@@ -296,6 +296,39 @@ async fn subtree_calls_return_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn counter_returns_in_time() {
+    assert_returns_despite_outage(Some(counter::TIMEOUT), async |client| counter::count(client).await.map(drop)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn create_or_update_returns_in_time() {
+    assert_returns_despite_outage(Some(create_or_update::TIMEOUT), async |client| {
+        Ok(create_or_update::store(client, "/search/motd", "hello").await?)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_outlasts_an_outage_and_stops() {
+    assert_survives_outage(async |client| Ok(children::follow(client, "/app/hosts").await?)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn peers_outlasts_an_outage_and_stops() {
+    assert_survives_outage(async |client| Ok(peers::run(client, "anna", "10.0.0.7:80").await?)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn locked_update_outlasts_an_outage_and_stops() {
+    assert_survives_outage(async |client| Ok(locked_update::run(client).await?)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_outlasts_an_outage_and_stops() {
+    assert_survives_outage(async |client| Ok(leader::run(client).await?)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn leader_worker_outlasts_an_outage_and_stops() {
     assert_survives_outage(async |client| Ok(leader_worker::work("anna", client, mpsc::channel(1).0).await?)).await;
 }

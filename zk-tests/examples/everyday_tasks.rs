@@ -1,0 +1,307 @@
+//! Runs the programs of the guide's page of everyday tasks as processes, each through a server
+//! restart and a session expiry. Checks what they print, and what they leave on the server.
+//!
+//! `.ci/examples` builds those programs into the folder of this one, and runs it.
+
+use std::{
+    env,
+    io::{BufRead, BufReader},
+    process::{Child, Command, ExitStatus, Stdio},
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use zk_blocking::{
+    Wait,
+    code::OpCode,
+    recipes::{Change, update},
+};
+use zk_testing::TestServer;
+
+/// The longest wait for any step. A step takes about a second; the rest is for a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a restarting server refuses connections.
+const DOWNTIME: Duration = Duration::from_millis(300);
+
+/// Runs a program on an empty server, and panics if it misbehaves.
+type Check = fn(&TestServer);
+
+fn main() {
+    let checks: [(&str, Check); 7] = [
+        ("live_config", live_config),
+        ("peers", peers),
+        ("create_or_update", create_or_update),
+        ("counter", counter),
+        ("leader", leader),
+        ("children", children),
+        ("locked_update", locked_update),
+    ];
+    thread::scope(|scope| {
+        let running = checks.map(|(name, check)| (name, scope.spawn(move || check(&TestServer::start().unwrap()))));
+        for (name, check) in running {
+            assert!(check.join().is_ok(), "{name} has failed");
+            println!("{name} is right after a restart and an expiry");
+        }
+    });
+}
+
+fn live_config(server: &TestServer) {
+    let settings = |rate| format!(r#"Settings {{ requests_per_second: {rate}, log_level: "info" }}"#);
+    let program = Program::start(server, "live_config", &[]);
+    program.wait_for_line(&settings(100));
+
+    for (rate, fault) in (1..).zip(Fault::ALL) {
+        fault.inject(server);
+        write(server, "/search/settings", &format!(r#"{{"requests_per_second": {rate}}}"#));
+        program.wait_for_line(&settings(rate));
+    }
+}
+
+fn peers(server: &TestServer) {
+    let anna = Program::start(server, "peers", &["anna", "a:80"]);
+    anna.wait_for_line(r#"[("anna", b"a:80")]"#);
+
+    for (id, fault) in ["bert", "cleo"].into_iter().zip(Fault::ALL) {
+        fault.inject(server);
+        let newcomer = Program::start(server, "peers", &[id, "b:80"]);
+        let both = format!(r#"[("anna", b"a:80"), ("{id}", b"b:80")]"#);
+        anna.wait_for_line(&both);
+        newcomer.wait_for_line(&both);
+
+        newcomer.stop();
+        assert_eq!(server.children("/search/peers").unwrap(), ["anna"]);
+        anna.wait_for_line(r#"[("anna", b"a:80")]"#);
+    }
+}
+
+fn create_or_update(server: &TestServer) {
+    let start = |text| Program::start(server, "create_or_update", &["/search/motd", text]);
+    assert!(start("created").wait_for_exit().success());
+    assert_eq!(read(server, "/search/motd"), b"created");
+
+    for (text, fault) in ["second", "third"].into_iter().zip(Fault::ALL) {
+        server.swallow_reply(OpCode::Multi);
+        let mut program = start(text);
+        wait_until("the write is applied", || read(server, "/search/motd") == text.as_bytes());
+        program.assert_is_running();
+        fault.inject(server);
+
+        assert!(program.wait_for_exit().success());
+        assert_eq!(read(server, "/search/motd"), text.as_bytes());
+    }
+}
+
+fn counter(server: &TestServer) {
+    let start = || Program::start(server, "counter", &[]);
+    let count = || i64::from_be_bytes(read(server, "/search/runs").try_into().unwrap());
+    // As a container, this parent could be deleted. The reply that the server swallows would then
+    // be that of a failed write.
+    write(server, "/search/runs-ops", "");
+    let mut first = start();
+    first.wait_for_line("run number 1");
+    assert!(first.wait_for_exit().success());
+
+    for (number, fault) in (2..).zip(Fault::ALL) {
+        server.swallow_reply(OpCode::Multi);
+        let mut program = start();
+        wait_until("the addition is applied", || count() == number);
+        program.assert_is_running();
+        fault.inject(server);
+
+        if program.wait_for_exit().success() {
+            program.wait_for_line(&format!("run number {number}"));
+        } else {
+            assert_eq!(fault, Fault::Expiry, "only an expiry hides the outcome");
+            program.wait_for_line("Error: outcome unknown");
+        }
+        assert_eq!(count(), number, "each run counts once");
+    }
+}
+
+fn leader(server: &TestServer) {
+    let candidates = || server.children("/search/leader").unwrap_or_default().len();
+    let first = Program::start(server, "leader", &[]);
+    first.wait_for_line("working");
+    let first_session = server.sessions()[0].id;
+    let second = Program::start(server, "leader", &[]);
+    wait_until("both are candidates", || candidates() == 2);
+
+    Fault::Restart.inject(server);
+    first.wait_for_line("no longer leading");
+    first.wait_for_line("working");
+    second.assert_no_new_line();
+
+    assert!(server.expire_session(first_session));
+    first.wait_for_line("no longer leading");
+    second.wait_for_line("working");
+    // The third line comes after the pause of `first`, which then must not resume its job.
+    second.wait_for_line("working");
+    second.wait_for_line("working");
+    wait_until("both are candidates again", || candidates() == 2);
+    first.assert_no_new_line();
+
+    second.stop();
+    assert_eq!(candidates(), 1, "the next leader need not wait for an expiry");
+    first.wait_for_line("working");
+}
+
+fn children(server: &TestServer) {
+    let program = Program::start(server, "children", &["/jobs"]);
+    program.wait_for_line("[]");
+
+    Fault::Restart.inject(server);
+    write(server, "/jobs/a", "1");
+    program.wait_for_line(r#"[("a", b"1")]"#);
+
+    Fault::Expiry.inject(server);
+    write(server, "/jobs/b", "2");
+    program.wait_for_line(r#"[("a", b"1"), ("b", b"2")]"#);
+}
+
+fn locked_update(server: &TestServer) {
+    let paths = ["/search/quotas/anna", "/search/quotas/bert"];
+    for path in paths {
+        write(server, path, "0");
+    }
+    let writes = || server.get(paths[0]).unwrap().1.version;
+    let programs = [(); 2].map(|()| Program::start(server, "locked_update", &[]));
+
+    for fault in Fault::ALL {
+        programs.iter().for_each(|program| program.wait_for_line("wrote"));
+        // No round may come between the next two steps.
+        server.pause();
+        let before = writes();
+        server.swallow_reply(OpCode::Multi);
+        server.resume();
+        wait_until("a round is applied", || writes() > before);
+        fault.inject(server);
+
+        for program in &programs {
+            program.skip_lines();
+            program.wait_for_line("wrote");
+        }
+    }
+
+    programs.into_iter().for_each(Program::stop);
+    for path in paths {
+        assert_eq!(read(server, path), writes().to_string().as_bytes(), "each write adds 1 to {path}");
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Restart,
+    Expiry,
+}
+
+impl Fault {
+    const ALL: [Self; 2] = [Self::Restart, Self::Expiry];
+
+    fn inject(self, server: &TestServer) {
+        match self {
+            Self::Restart => {
+                server.refuse_connections(true);
+                server.restart();
+                thread::sleep(DOWNTIME);
+                server.refuse_connections(false);
+            }
+            Self::Expiry => server.expire_sessions(),
+        }
+    }
+}
+
+/// A running example. Dropping it kills the process.
+struct Program {
+    name: &'static str,
+    process: Child,
+    /// The lines of its standard output and standard error.
+    lines: mpsc::Receiver<String>,
+}
+
+impl Program {
+    fn start(server: &TestServer, name: &'static str, args: &[&str]) -> Self {
+        let mut command = Command::new(env::current_exe().unwrap().with_file_name(name));
+        command.args(args).env("ZK_SERVERS", server.connect_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = command.spawn().expect("`.ci/examples` has built the program");
+        let (sender, lines) = mpsc::channel();
+        forward_lines(BufReader::new(process.stdout.take().unwrap()), sender.clone());
+        forward_lines(BufReader::new(process.stderr.take().unwrap()), sender);
+        Self { name, process, lines }
+    }
+
+    /// Skips lines until one begins with `start`.
+    #[track_caller]
+    fn wait_for_line(&self, start: &str) {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut skipped = Vec::new();
+        while let Ok(line) = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            if line.starts_with(start) {
+                return;
+            }
+            skipped.push(line);
+        }
+        panic!("{} was to print {start}, but printed {skipped:#?}", self.name);
+    }
+
+    /// Skips the lines that have arrived so far.
+    fn skip_lines(&self) {
+        self.lines.try_iter().for_each(drop);
+    }
+
+    #[track_caller]
+    fn assert_no_new_line(&self) {
+        assert_eq!(self.lines.try_recv(), Err(mpsc::TryRecvError::Empty), "{} was to wait in silence", self.name);
+    }
+
+    #[track_caller]
+    fn assert_is_running(&mut self) {
+        assert_eq!(self.process.try_wait().unwrap(), None, "{} was to wait for its reply", self.name);
+    }
+
+    #[track_caller]
+    fn wait_for_exit(&mut self) -> ExitStatus {
+        wait_until("the program exits", || self.process.try_wait().unwrap().is_some());
+        self.process.wait().unwrap()
+    }
+
+    /// Sends the signal of Ctrl-C, and asserts that the program exits with success.
+    #[track_caller]
+    fn stop(mut self) {
+        let command = format!("kill -INT {}", self.process.id());
+        assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success());
+        assert!(self.wait_for_exit().success(), "{} was to exit with success", self.name);
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
+    }
+}
+
+fn forward_lines(output: impl BufRead + Send + 'static, lines: mpsc::Sender<String>) {
+    thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
+}
+
+#[track_caller]
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Creates or updates a node, in a session of its own.
+fn write(server: &TestServer, path: &str, text: &str) {
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    update(&client, path, |_| Change::set(text.to_owned())).wait().unwrap().into_result().unwrap();
+    client.close().wait();
+}
+
+fn read(server: &TestServer, path: &str) -> Vec<u8> {
+    server.get(path).and_then(|(data, _)| data).unwrap_or_default().to_vec()
+}
