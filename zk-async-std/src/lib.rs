@@ -1,15 +1,115 @@
 //! A ZooKeeper client for async-std.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), zk_async_std::Error> {
-//! let client = zk_async_std::connect("zk1:2181,zk2:2181,zk3:2181/app").await?;
-//! let (path, _) = client.create("/job-", b"x").ephemeral().sequential().await?;
-//! let (data, stat, mut watcher) = client.get_data(&path).watch().await?;
-//! client.set_data(&path, b"y").version(stat.version).await?;
-//! println!("{data:?} was replaced: {:?}", watcher.changed().await?);
-//! # Ok(())
-//! # }
+//! The examples below are the body of an async function that returns `Result<(), Box<dyn Error>>`.
+//! Run it with `async_std::task::block_on`.
+//!
+//! # Connect, read and write
+//!
 //! ```
+//! use zk_async_std::ErrorCode;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> { async_std::task::block_on(async {
+//! # let server = zk_testing::TestServer::start()?;
+//! let servers = "127.0.0.1:2181"; // or "zk1:2181,zk2:2181,zk3:2181"
+//! # let servers: &str = &server.connect_string();
+//! let client = zk_async_std::connect(servers).await?;
+//!
+//! let (path, _) = client.create("/jobs/job-", b"new").sequential().parents().await?;
+//! let (data, stat) = client.get_data(&path).await?;
+//! assert_eq!(data, "new");
+//! // This fails with `BadVersion` if another client has written since the read.
+//! client.set_data(&path, b"done").version(stat.version).await?;
+//!
+//! client.delete(&path).await?;
+//! let missing = client.get_data(&path).await.unwrap_err();
+//! assert_eq!(missing.code(), Some(ErrorCode::NoNode));
+//! client.close().await;
+//! # Ok(())
+//! # }) }
+//! ```
+//!
+//! A write fails with [`Error::Lost`] if the connection breaks before the reply. The server may
+//! have applied it.
+//!
+//! # Follow a value
+//!
+//! A plain [watch](Call::watch) fires once, and ends with its session. A
+//! [`SharedValue`](recipes::SharedValue) keeps following its node, also after an expiry:
+//!
+//! ```
+//! use zk_async_std::recipes::{SharedValue, Utf8};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> { async_std::task::block_on(async {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let client = zk_async_std::connect(&server.connect_string()).await?;
+//! let motto = SharedValue::new(&client, "/motto", Utf8)?;
+//! let mut view = motto.ready().await?;
+//!
+//! motto.set(&"first come".to_owned()).await?.into_result()?;
+//! // A view can lag behind any write, even this client's own.
+//! while view.value().is_none() {
+//!     view = motto.changed(&view).await?;
+//! }
+//! assert_eq!(view.value().unwrap(), "first come");
+//! # Ok(())
+//! # }) }
+//! ```
+//!
+//! # Work under a lock
+//!
+//! ```
+//! use zk_async_std::recipes::Lock;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> { async_std::task::block_on(async {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let client = zk_async_std::connect(&server.connect_string()).await?;
+//! # client.create("/report", b"").await?;
+//! let lock = Lock::new(&client, "/locks/report")?;
+//! let guard = lock.acquire().await?;
+//! // The server refuses this write if the lock has passed on.
+//! guard.transaction().set_data("/report", b"done", None).await?;
+//! guard.release().await?;
+//! # assert_eq!(client.get_data("/report").await?.0, "done");
+//! # Ok(())
+//! # }) }
+//! ```
+//!
+//! # Set options
+//!
+//! [`builder`] returns a builder with [a method for each option](embedding::Builder), such as
+//! [`session_timeout`](embedding::Builder::session_timeout) and [`auth`](embedding::Builder::auth).
+//! Without a [`request_timeout`](embedding::Builder::request_timeout), calls wait through any
+//! outage.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> { async_std::task::block_on(async {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let servers: &str = &server.connect_string();
+//! let builder = zk_async_std::builder(servers)?.request_timeout(Duration::from_secs(5));
+//! let client = builder.connect().await?;
+//! # client.close().await;
+//! # Ok(())
+//! # }) }
+//! ```
+//!
+//! # Recipes
+//!
+//! | to | use |
+//! |---|---|
+//! | follow a value, or a map of values | [`SharedValue`](recipes::SharedValue), [`SharedMap`](recipes::SharedMap) |
+//! | follow a node, its children or a tree | [`NodeCache`](recipes::NodeCache), [`ChildrenCache`](recipes::ChildrenCache), [`TreeCache`](recipes::TreeCache) |
+//! | create or update a node | [`update`](recipes::update()) |
+//! | create a path, or delete a tree | [`ensure_path`](recipes::ensure_path), [`delete_recursive`](recipes::delete_recursive) |
+//! | count | [`AtomicNumber`](recipes::AtomicNumber) |
+//! | take turns | [`Lock`](recipes::Lock), [`RwLock`](recipes::RwLock), [`Semaphore`](recipes::Semaphore) |
+//! | elect a leader | [`LeaderLatch`](recipes::LeaderLatch) |
+//! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
+//! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |
+//!
+//! Keep each handle, such as a cache or a membership, in a variable: dropping it stops the recipe.
+//! [`zk_proto::recipes`] lists all recipes, and the rules that they share.
 //!
 //! # Where to start
 //!
@@ -31,6 +131,22 @@
 //! re-exports everything that you need to use it. This crate adds the socket, the timer and the
 //! background task that drive the client.
 //!
+//! The guide is in the `guide` module of `zk-tokio`, and begins with complete programs for everyday
+//! tasks. It also applies to this crate.
+//!
+//! # Features
+//!
+//! | feature | what it adds |
+//! |---|---|
+//! | `json` | `recipes::Json`, a codec for the data of nodes |
+//! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
+//! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
+//! | `settings` | client settings from TOML, the environment and the Java client's files |
+//! | `tracing` (the only default) | logs and spans |
+//!
+//! The [feature table](zk_proto#features) has the others. In the repository, it is
+//! `zk-proto/docs/features.md`.
+//!
 //! # Why async-std is still supported
 //!
 //! async-std is no longer developed, and its authors recommend smol. However, existing programs
@@ -44,7 +160,7 @@
 //! the future that [`drive`] returns can run on any executor. For example, a smol program can use
 //! this crate by spawning the driver on its own executor:
 //!
-//! ```no_run
+//! ```
 //! use zk_async_std::{AsyncStd, Client, Driver, Error, Runtime, drive};
 //!
 //! struct OnSmol;
@@ -62,6 +178,8 @@
 //! async fn connect(servers: &str) -> Result<Client, Error> {
 //!     zk_async_std::builder(servers)?.with_runtime(OnSmol).connect().await
 //! }
+//! # let server = zk_testing::TestServer::start().unwrap();
+//! # smol::block_on(async { connect(&server.connect_string()).await?.exists("/").await }).unwrap();
 //! ```
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -112,7 +230,7 @@ pub async fn connect(servers: &str) -> Result<Client, Error> {
 /// ```no_run
 /// # use std::time::Duration;
 /// # async fn example() -> Result<(), zk_async_std::Error> {
-/// let builder = zk_async_std::builder("localhost/app")?.session_timeout(Duration::from_secs(6));
+/// let builder = zk_async_std::builder("localhost")?.session_timeout(Duration::from_secs(6));
 /// let client = builder.connect().await?;
 /// # Ok(())
 /// # }

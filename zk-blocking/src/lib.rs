@@ -1,17 +1,118 @@
 //! A blocking ZooKeeper client, for programs without an async runtime.
 //!
-//! ```no_run
-//! use zk_blocking::{Wait, WaitForEvents};
+//! Import [`Wait`], and call `.wait()` where async code would use `.await`. The examples below are
+//! the body of a `main` that returns `Result<(), Box<dyn Error>>`.
+//!
+//! # Connect, read and write
+//!
+//! ```
+//! use zk_blocking::{ErrorCode, Wait};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let client = zk_blocking::connect("zk1:2181,zk2:2181,zk3:2181/app")?;
-//! let (path, _) = client.create("/job-", b"x").ephemeral().sequential().wait()?;
-//! let (data, stat, mut watcher) = client.get_data(&path).watch().wait()?;
-//! client.set_data(&path, b"y").version(stat.version).wait()?;
-//! println!("{data:?} was replaced: {:?}", watcher.changed().wait()?);
+//! # let server = zk_testing::TestServer::start()?;
+//! let servers = "127.0.0.1:2181"; // or "zk1:2181,zk2:2181,zk3:2181"
+//! # let servers: &str = &server.connect_string();
+//! let client = zk_blocking::connect(servers)?;
+//!
+//! let (path, _) = client.create("/jobs/job-", b"new").sequential().parents().wait()?;
+//! let (data, stat) = client.get_data(&path).wait()?;
+//! assert_eq!(data, "new");
+//! // This fails with `BadVersion` if another client has written since the read.
+//! client.set_data(&path, b"done").version(stat.version).wait()?;
+//!
+//! client.delete(&path).wait()?;
+//! let missing = client.get_data(&path).wait().unwrap_err();
+//! assert_eq!(missing.code(), Some(ErrorCode::NoNode));
+//! client.close().wait();
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! A write fails with [`Error::Lost`] if the connection breaks before the reply. The server may
+//! have applied it.
+//!
+//! # Follow a value
+//!
+//! A plain [watch](Call::watch) fires once, and ends with its session. A
+//! [`SharedValue`](recipes::SharedValue) keeps following its node, also after an expiry:
+//!
+//! ```
+//! # use zk_blocking::Wait;
+//! use zk_blocking::recipes::{SharedValue, Utf8};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let client = zk_blocking::connect(&server.connect_string())?;
+//! let motto = SharedValue::new(&client, "/motto", Utf8)?;
+//! let mut view = motto.ready().wait()?;
+//!
+//! motto.set(&"first come".to_owned()).wait()?.into_result()?;
+//! // A view can lag behind any write, even this client's own.
+//! while view.value().is_none() {
+//!     view = motto.changed(&view).wait()?;
+//! }
+//! assert_eq!(view.value().unwrap(), "first come");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Work under a lock
+//!
+//! ```
+//! # use zk_blocking::Wait;
+//! use zk_blocking::recipes::Lock;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let client = zk_blocking::connect(&server.connect_string())?;
+//! # client.create("/report", b"").wait()?;
+//! let lock = Lock::new(&client, "/locks/report")?;
+//! let guard = lock.acquire().wait()?;
+//! // The server refuses this write if the lock has passed on.
+//! guard.transaction().set_data("/report", b"done", None).wait()?;
+//! guard.release().wait()?;
+//! # assert_eq!(client.get_data("/report").wait()?.0, "done");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Set options
+//!
+//! [`builder`] returns a builder with [a method for each option](embedding::Builder), such as
+//! [`session_timeout`](embedding::Builder::session_timeout) and [`auth`](embedding::Builder::auth).
+//! Without a [`request_timeout`](embedding::Builder::request_timeout), calls wait through any
+//! outage.
+//!
+//! ```
+//! use std::time::Duration;
+//! use zk_blocking::Wait;
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let server = zk_testing::TestServer::start()?;
+//! # let servers: &str = &server.connect_string();
+//! let builder = zk_blocking::builder(servers)?.request_timeout(Duration::from_secs(5));
+//! let client = builder.connect().wait()?;
+//! # client.close().wait();
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Recipes
+//!
+//! | to | use |
+//! |---|---|
+//! | follow a value, or a map of values | [`SharedValue`](recipes::SharedValue), [`SharedMap`](recipes::SharedMap) |
+//! | follow a node, its children or a tree | [`NodeCache`](recipes::NodeCache), [`ChildrenCache`](recipes::ChildrenCache), [`TreeCache`](recipes::TreeCache) |
+//! | create or update a node | [`update`](recipes::update()) |
+//! | create a path, or delete a tree | [`ensure_path`](recipes::ensure_path), [`delete_recursive`](recipes::delete_recursive) |
+//! | count | [`AtomicNumber`](recipes::AtomicNumber) |
+//! | take turns | [`Lock`](recipes::Lock), [`RwLock`](recipes::RwLock), [`Semaphore`](recipes::Semaphore) |
+//! | elect a leader | [`LeaderLatch`](recipes::LeaderLatch) |
+//! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
+//! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |
+//!
+//! Keep each handle, such as a cache or a membership, in a variable: dropping it stops the recipe.
+//! [`zk_proto::recipes`] lists all recipes, and the rules that they share.
 //!
 //! # Where to start
 //!
@@ -30,11 +131,10 @@
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
 //! The [`Client`] type is the same for every runtime. It is defined in `zk-proto`, but this crate
-//! re-exports everything that you need to use it. Call [`wait`](Wait::wait) where async code would
-//! use `.await`. Any number of threads can use clones of a client.
+//! re-exports everything that you need to use it. Any number of threads can use clones of a client.
 //!
-//! The guide is in the `guide` module of `zk-tokio`. It also applies to this crate, with `.wait()`
-//! in place of `.await`.
+//! The guide is in the `guide` module of `zk-tokio`, and begins with complete programs for everyday
+//! tasks. It also applies to this crate.
 //!
 //! # Threads
 //!
@@ -61,8 +161,17 @@
 //!
 //! # Features
 //!
-//! Only `tracing` is on by default. The [feature table](zk_proto#features) covers all crates. In
-//! the repository, it is `zk-proto/docs/features.md`.
+//! | feature | what it adds |
+//! |---|---|
+//! | `json` | `recipes::Json`, a codec for the data of nodes |
+//! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
+//! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
+//! | `settings` | client settings from TOML, the environment and the Java client's files |
+//! | `cli` | the command-line tool `zk` |
+//! | `tracing` (the only default) | logs and spans |
+//!
+//! The [feature table](zk_proto#features) has the others. In the repository, it is
+//! `zk-proto/docs/features.md`.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod client_thread;
@@ -128,7 +237,7 @@ pub fn connect(servers: &str) -> Result<Client, Error> {
 /// # use std::time::Duration;
 /// use zk_blocking::Wait;
 /// # fn main() -> Result<(), zk_blocking::Error> {
-/// let builder = zk_blocking::builder("localhost/app")?.session_timeout(Duration::from_secs(6));
+/// let builder = zk_blocking::builder("localhost")?.session_timeout(Duration::from_secs(6));
 /// let client = builder.connect().wait()?;
 /// # Ok(())
 /// # }
