@@ -108,6 +108,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("stopped");
 
     let observer = zk_tokio::connect(&server.connect_string()).await?;
-    assert!(Group::new(&observer, "/services/orders")?.members()?.synced().await?.is_empty());
+    assert!(Group::new(&observer, "/services/orders")?.members()?.caught_up().await?.is_empty());
     Ok(())
 }

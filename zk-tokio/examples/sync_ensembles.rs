@@ -29,8 +29,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
     let original = TreeCache::new(source, root)?;
     let copy = TreeCache::new(target, root)?;
     // Snapshots of the source and the target. `changed(&old)` waits for a newer snapshot.
-    let mut wanted = original.synced().await?;
-    let mut present = copy.synced().await?;
+    let mut wanted = original.caught_up().await?;
+    let mut present = copy.caught_up().await?;
     loop {
         // All changes of a batch are in flight at the same time. Each is a `multi` of its own,
         // which accepts any kind of `Op`, and lets one change fail without affecting the others.
@@ -43,18 +43,19 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
             }
             continue;
         }
+        let mut has_failed = false;
         for change in changes {
-            if let Err(error) = change.await {
-                if !is_recoverable(&error) {
-                    return Err(error);
-                }
+            match change.await {
+                Ok(_) => {}
+                Err(error) if is_recoverable(&error) => has_failed = true,
+                Err(error) => return Err(error),
             }
         }
-        // Wait until the cache shows a change. That needs a timeout, because all writes may have
-        // failed.
-        if let Ok(changed) = time::timeout(RETRY, copy.changed(&present)).await {
-            present = changed?;
+        if has_failed {
+            time::sleep(RETRY).await;
         }
+        // Any other view may lack these writes, and the next comparison would repeat them.
+        present = copy.caught_up().await?;
     }
 }
 
