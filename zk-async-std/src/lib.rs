@@ -218,6 +218,7 @@ pub type Builder = zk_proto::client::Builder<AsyncStd>;
 ///
 /// When the text is not a valid [`ConnectString`], or there is no session within 30 s. The error
 /// then contains the cause for each server.
+#[doc(alias = "newClient")]
 pub async fn connect(servers: &str) -> Result<Client, Error> {
     builder(servers)?.connect().await
 }
@@ -239,6 +240,8 @@ pub async fn connect(servers: &str) -> Result<Client, Error> {
 /// # Errors
 ///
 /// When the text is not a valid [`ConnectString`].
+#[doc(alias = "connector", alias = "CuratorFrameworkFactory")]
+#[doc(alias = "ZooKeeperBuilder")]
 pub fn builder(servers: &str) -> Result<Builder, ConnectStringError> {
     Ok(zk_proto::client::Builder::new(servers)?.with_runtime(AsyncStd))
 }

@@ -224,6 +224,7 @@ pub type Builder = zk_proto::client::Builder<Blocking>;
 /// When the text is not a valid [`ConnectString`], or there is no session within 30 s. The error
 /// then contains the cause for each server. It also fails when the system cannot create a thread or
 /// a file descriptor for the poll.
+#[doc(alias = "newClient")]
 pub fn connect(servers: &str) -> Result<Client, Error> {
     builder(servers)?.connect().wait()
 }
@@ -246,6 +247,8 @@ pub fn connect(servers: &str) -> Result<Client, Error> {
 /// # Errors
 ///
 /// When the text is not a valid [`ConnectString`].
+#[doc(alias = "connector", alias = "CuratorFrameworkFactory")]
+#[doc(alias = "ZooKeeperBuilder")]
 pub fn builder(servers: &str) -> Result<Builder, ConnectStringError> {
     Ok(zk_proto::client::Builder::new(servers)?.with_runtime(Blocking))
 }

@@ -35,6 +35,7 @@ use crate::session::WatchedEvent;
 ///
 /// Both kinds survive a disconnect. Both end with the session, and then yield a [`WatchEnd`] as
 /// their last item. A watcher keeps the session open.
+#[doc(alias = "OneshotWatcher", alias = "PersistentWatcher")]
 #[must_use = "dropping it removes the watch from the server"]
 pub struct Watcher {
     session_ref: Arc<SessionRef>,

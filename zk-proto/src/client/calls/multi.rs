@@ -24,6 +24,8 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "transaction", alias = "inTransaction")]
+    #[doc(alias = "new_multi_writer")]
     pub fn multi<'a>(&'a self) -> Call<'a, Multi<'a>, Vec<OpResult>> {
         // The decoded reply is itself a `Result`. Turn a failed operation into `Error::Multi`.
         Call::new(self, Multi::default(), |outcome: Outcome<'_>| outcome.reply::<Multi<'_>>()?.map_err(Error::from))
@@ -31,6 +33,7 @@ impl Client {
 
     /// Starts a list of reads that all see the same state of the server. A read that fails does not
     /// affect the others. Requires ZooKeeper 3.6.0.
+    #[doc(alias = "new_multi_reader")]
     pub fn multi_read<'a>(&'a self) -> Call<'a, MultiRead<'a>, Vec<ReadResult>> {
         self.request(MultiRead::default())
     }
@@ -81,6 +84,7 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
     }
 
     /// Adds a check that the node has this version. With `None`, checks only that the node exists.
+    #[doc(alias = "add_check_version")]
     pub fn check(self, path: &'a str, version: impl Into<Version>) -> Self {
         self.op(Op::Check { path, version: version.into() })
     }

@@ -76,6 +76,8 @@ use crate::{
 ///
 /// A transaction sends each cache up to one event for each node that it changes, which [delays the
 /// server's other clients](super::TreeCache#what-it-costs).
+#[doc(alias = "PathChildrenCache", alias = "ChildrenWatch")]
+#[doc(alias = "watch_children")]
 #[must_use = "dropping it ends the watch on the children"]
 #[derive(Clone)]
 pub struct ChildrenCache(Arc<Handle>);
@@ -132,6 +134,8 @@ impl ChildrenCache {
     /// see [`is_initialized`](ChildrenView::is_initialized).
     ///
     /// The first call builds a map of all children. Later views share the unchanged entries.
+    #[doc(alias = "current", alias = "get_current_data")]
+    #[doc(alias = "getCurrentData")]
     pub fn snapshot(&self) -> ChildrenView {
         self.view(self.0.shared.view())
     }
@@ -248,6 +252,7 @@ impl ChildrenCache {
     }
 
     /// Returns a stream that reports all current children as added, and then reports changes.
+    #[doc(alias = "add_listener", alias = "getListenable")]
     pub fn events(&self) -> CacheEvents {
         CacheEvents::new(&self.0.shared, self.0.client.budget())
     }

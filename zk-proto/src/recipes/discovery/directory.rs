@@ -23,6 +23,7 @@ use crate::{
 
 /// A local copy of a service's instances, kept up to date until the last clone is dropped. Cheap to
 /// clone.
+#[doc(alias = "ServiceCache")]
 #[derive(Clone)]
 pub struct ServiceDirectory {
     client: Client,

@@ -99,6 +99,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 /// `base/<service>/<id>`, followed by ten digits for [`ServiceType::DynamicSequential`], with
 /// Curator's JSON. [`service_path`](Self::service_path) sets another path for a service
 /// (CURATOR-457).
+#[doc(alias = "ServiceDiscovery", alias = "ServiceRegistry")]
 #[derive(Clone, Debug)]
 pub struct Discovery {
     client: Client,
@@ -189,6 +190,7 @@ impl Discovery {
     /// [`Error::Invalid`] when the service's name or the id cannot be part of a path.
     ///
     #[doc = burst_docs!(holds_node)]
+    #[doc(alias = "registerService")]
     pub fn register(&self, instance: &ServiceInstance) -> Result<ServiceRegistration, Error> {
         ServiceRegistration::new(self, instance)
     }
@@ -198,6 +200,7 @@ impl Discovery {
     /// # Errors
     ///
     /// [`Error::Invalid`] when the name cannot be part of a path.
+    #[doc(alias = "queryForInstances", alias = "serviceCacheBuilder")]
     pub fn directory(&self, service: &str) -> Result<ServiceDirectory, Error> {
         let path = self.path_of(service)?;
         Ok(ServiceDirectory::new(&self.client, ChildrenCache::new(&self.client, &path)?))
@@ -208,6 +211,7 @@ impl Discovery {
     /// # Errors
     ///
     /// The server's errors. A missing base path is not an error: there are no services then.
+    #[doc(alias = "queryForNames")]
     pub async fn services(&self) -> Result<Vec<String>, Error> {
         match self.client.with_request_timeout(self.client.get_children(&self.base).resend().retry_throttled()).await {
             Ok((names, _)) => Ok(names.iter().map(str::to_string).collect()),

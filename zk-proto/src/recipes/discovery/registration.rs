@@ -94,6 +94,7 @@ impl ServiceRegistration {
     /// client.** Otherwise the change can be lost, and a static instance stays as it was.
     ///
     /// The registration is locked while `change` runs, so the function must not call its methods.
+    #[doc(alias = "updateService")]
     pub fn update(&self, change: impl FnOnce(&mut ServiceInstance)) {
         let mut desired = self.lock_desired();
         let mut changed = desired.instance.clone();
@@ -142,6 +143,7 @@ impl ServiceRegistration {
     /// # Errors
     ///
     /// As [`Kept::remove`]. After a timeout, the client still deletes the node in the background.
+    #[doc(alias = "unregisterService")]
     pub async fn unregister(self) -> Result<(), Error> {
         self.node.remove().await
     }

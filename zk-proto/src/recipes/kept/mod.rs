@@ -108,6 +108,8 @@ const TOUCH: &str = "touch";
 ///
 /// As in Curator's `PersistentNode`, the node is at the given path. A protected node is named
 /// `_c_<uuid>-name`. The name of a sequential node ends with ten digits.
+#[doc(alias = "PersistentNode", alias = "PersistentEphemeralNode")]
+#[doc(alias = "PersistentTtlNode")]
 #[derive(Clone)]
 #[must_use = "nothing is kept before `keep`"]
 pub struct KeptNode {

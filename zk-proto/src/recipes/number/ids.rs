@@ -31,6 +31,7 @@ use crate::recipes::update::Outcome;
 /// its block and then [fails](NumberError::WentBack). It can detect this only if the stored number
 /// is below the end of its own last block. A new allocator, or one whose last block is older than
 /// the backup, returns ids that other allocators have already returned.
+#[doc(alias = "CachedAtomicLong", alias = "CachedAtomicInteger")]
 #[derive(Debug)]
 pub struct IdAllocator {
     number: AtomicNumber,

@@ -50,6 +50,7 @@ use crate::client::{Client, Error};
 ///
 /// The queue is compatible with Curator's `DistributedDelayQueue` without a lock path. Entries are
 /// named `queue-|<hexadecimal milliseconds>|<number>`, and their data is in Curator's item format.
+#[doc(alias = "DistributedDelayQueue")]
 #[derive(Clone, Debug)]
 pub struct DelayQueue {
     store: Store,

@@ -39,6 +39,7 @@ use crate::{
 /// The queue is compatible with Curator's `DistributedIdQueue` with a lock path. Entries are named
 /// `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/` or `|` in an id is
 /// stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
+#[doc(alias = "DistributedIdQueue")]
 #[derive(Clone, Debug)]
 pub struct IdQueue(WorkQueue);
 

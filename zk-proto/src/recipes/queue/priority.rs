@@ -41,6 +41,7 @@ use crate::client::{Client, Error};
 /// # Compatibility
 ///
 /// To share a queue with Curator or kazoo, choose their [`PriorityLayout`].
+#[doc(alias = "DistributedPriorityQueue")]
 #[derive(Clone, Debug)]
 pub struct PriorityQueue {
     store: Store,

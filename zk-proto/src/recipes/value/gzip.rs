@@ -26,6 +26,7 @@ const DEFAULT_MAX_UNPACKED_BYTES: usize = 16 << 20;
 /// ```
 ///
 /// Data that is not gzip is an error, and so is a node without data.
+#[doc(alias = "compressed")]
 #[derive(Clone, Copy, Debug)]
 pub struct Gzip<C> {
     inner: C,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::{Zxid, path, recipes::support::revision::Revision, record::Stat};
 
 /// A cached node: its data and `Stat` as the cache last read them.
+#[doc(alias = "ChildData")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CachedNode {
