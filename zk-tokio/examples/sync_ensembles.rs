@@ -20,7 +20,7 @@ use zk_tokio::{
 /// How many changes are sent at once.
 const BATCH: usize = 32;
 
-/// How long to wait for a batch to show in the copy, before the trees are compared again.
+/// The pause after a batch that has not had its full effect.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Makes the target's tree at `root` equal to the source's whenever either changes. Returns only on
@@ -51,7 +51,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
                 Err(error) => return Err(error),
             }
         }
-        if has_failed {
+        // The cache cannot show a write to a node that it may not read.
+        if has_failed || !present.errors().is_empty() {
             time::sleep(RETRY).await;
         }
         // Any other view may lack these writes, and the next comparison would repeat them.
