@@ -22,7 +22,7 @@ pub(crate) fn watch_config(event: Event<(), ()>, session: &mut Session<(), ()>) 
     match event {
         // Does nothing if the session was closed, or its credentials were refused.
         Event::State(State::Ended(_)) => _ = session.renew(),
-        // A new session has no watches and no ephemeral nodes.
+        // A new session has no watches.
         Event::State(State::Connected { resumed: false, .. }) => {
             let watch = AddWatch { path: "/config", mode: AddWatchMode::Persistent };
             // No timeout, because the watch is wanted however long an outage lasts.
@@ -51,7 +51,6 @@ pub(crate) fn drive<T, W: Clone>(
                 session.handle_failure(connection.link, &error, now());
             }
         }
-        let has_backlog = !session.wants_input();
         while let Some(event) = session.poll_event() {
             handle(event, session);
         }
@@ -73,8 +72,6 @@ pub(crate) fn drive<T, W: Clone>(
                     connection.unwritten = Some(bytes);
                 }
             }
-            // The event queue was full, so an input buffer may still hold whole frames.
-            Action::Wait { .. } if has_backlog => {}
             // With epoll or the like, wait for all connections at once instead.
             Action::Wait { timeout, .. } => match connections.values().next() {
                 None => thread::sleep(timeout.unwrap_or(POLL_INTERVAL)),

@@ -39,12 +39,13 @@
 //!
 //! # Driving a session manually
 //!
-//! This example makes every call that a bare session needs; a client's driver also needs
-//! [`poll_work`](Machine::poll_work). [`Machine`] documents the order of these calls, and `Pump`
-//! makes them for you on any non-blocking stream. There is no real server here: the example builds
-//! the server's replies from [`record`] types.
+//! This example makes the calls of an event loop, for one connection. [`Machine`] lists all calls
+//! that a loop needs, in their order, and `Pump` makes them for you on any non-blocking stream.
+//! There is no real server here: the example builds the server's replies from [`record`] types.
 //!
 //! ```
+//! use std::task::{Context, Waker};
+//!
 //! use bytes::{Buf, BytesMut};
 //! use zk_proto::request::GetData;
 //! use zk_proto::session::{Event, State, SubmitOptions};
@@ -111,7 +112,11 @@
 //! assert_eq!(tag, "my first request");
 //! assert_eq!(reply.decode::<GetData>()?.data.as_deref(), Some(&b"hello"[..]));
 //!
-//! // In between, the loop sleeps until the next deadline. Then a 12-byte ping is due.
+//! // The loop may wait only if `poll_work` is pending. A client's `Driver` runs its recipes in
+//! // this call, and needs a waker that ends the wait.
+//! assert!(session.poll_work(&mut Context::from_waker(Waker::noop()), now).is_pending());
+//!
+//! // The loop sleeps until the next deadline. Then a 12-byte ping is due.
 //! now = session.poll_timeout().expect("a connected session has a heartbeat");
 //! session.handle_timeout(now);
 //! assert_eq!(session.poll_transmit(id, now).map(|ping| ping.remaining()), Some(12));

@@ -16,8 +16,8 @@ use std::{
 
 use bytes::BytesMut;
 use zk_proto::{
-    Action, Instant, LinkId, Links, Machine, Next, Pump, Session, Transmit, Wants,
-    code::AddWatchMode,
+    Action, Config, Instant, LinkId, Links, Machine, Next, Pump, Session, Transmit, Wants,
+    code::{AddWatchMode, CreateMode},
     request::{AddWatch, Create2, GetData, SetData, Version},
     session::{DisconnectReason, End, Event, State, SubmitOptions},
 };
@@ -208,6 +208,24 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     // would free over 14 times their own size (`LARGE_BYTES / SMALL_BYTES`).
     let kept_bytes = i64::try_from(ROUNDS * SMALL_BYTES).unwrap();
     assert!((kept_bytes..4 * kept_bytes).contains(&freed), "{freed}");
+}
+
+#[test]
+fn a_pump_does_not_wait_after_a_request_has_failed_without_being_sent() {
+    let server = VirtualServer::new();
+    let mut config = Config::new("zk1".parse().unwrap());
+    config.compatible_with_3_4 = true;
+    let mut session = Session::<u32>::new(config, SEED);
+    let mut pump = Pump::default();
+    server.run_until_idle(&mut session, &mut pump, StreamBehaviour::default());
+    drain_events(&mut session);
+    let container = Create2::new("/a", b"").mode(CreateMode::Container);
+    session.submit(&container, OTHER_TAG, SubmitOptions::default()).unwrap();
+
+    assert!(matches!(pump.turn(&mut session, server.now()), Next::Work));
+
+    assert!(matches!(session.poll_event(), Some(Event::Reply { result: Err(_), .. })));
+    assert!(matches!(pump.turn(&mut session, server.now()), Next::Wait { .. }));
 }
 
 #[test]

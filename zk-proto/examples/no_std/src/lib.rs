@@ -63,7 +63,6 @@ pub fn drive<T, W: Clone>(
                 session.handle_input(link, input, target.now());
             }
         }
-        let has_backlog = !session.wants_input();
         while let Some(event) = session.poll_event() {
             handle(event, session);
         }
@@ -84,8 +83,6 @@ pub fn drive<T, W: Clone>(
                     Err(error) => session.handle_failure(link, &error, target.now()),
                 }
             }
-            // The event queue was full, so an input buffer may still hold whole frames.
-            Action::Wait { .. } if has_backlog => {}
             Action::Wait { timeout, .. } => target.wait(&mut sockets.values().map(|(socket, _)| socket), timeout),
             Action::End(end) => return end,
         }

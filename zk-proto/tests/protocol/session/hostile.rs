@@ -74,10 +74,10 @@ fn a_large_frame_is_allocated_lazily_and_in_few_steps() {
     session.handle_timeout(now);
     let Wants::Link { id, .. } = session.wants() else { panic!("expected the session to dial") };
     session.handle_connected(id, now);
-    session.poll_transmit(id, now);
+    session.poll_transmit(id, now).expect("the connect request");
     session.handle_input(id, &mut BytesMut::from(&Handshake::default().frame()[..]), now);
     session.submit(&GetData::new("/a"), 'a', Default::default()).unwrap();
-    session.poll_transmit(id, now);
+    session.poll_transmit(id, now).expect("the read");
     let large = reply(1, ZXID, ErrorCode::Ok, &data_body(&vec![0; 1 << 20]));
 
     let mut input = BytesMut::new();

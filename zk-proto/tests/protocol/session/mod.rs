@@ -8,6 +8,7 @@ mod chroot;
 mod ending;
 mod faulty_session;
 mod hostile;
+mod input;
 mod link;
 mod metrics;
 #[cfg(zk_broken)]
@@ -16,4 +17,5 @@ mod requests;
 mod support;
 mod validity;
 mod verdicts;
+mod waiting;
 mod watches;

@@ -20,12 +20,20 @@ use crate::size::sized;
 
 #[test]
 fn a_session_keeps_its_guarantees_with_honest_servers() {
-    seeds(sized(30, 1_000)).for_each(|seed| run(seed, ServerBehaviour::Honest));
+    seeds(sized(30, 1_000)).for_each(|seed| run(seed, ServerBehaviour::Honest, |_| {}));
 }
 
 #[test]
 fn a_session_keeps_its_guarantees_with_servers_that_send_garbage() {
-    seeds(sized(15, 500)).for_each(|seed| run(seed, ServerBehaviour::Hostile));
+    seeds(sized(15, 500)).for_each(|seed| run(seed, ServerBehaviour::Hostile, |_| {}));
+}
+
+/// These are runs of their own, because each check empties the event queue and sends all output.
+#[test]
+fn after_wait_another_turn_without_input_or_time_does_nothing() {
+    for behaviour in [ServerBehaviour::Honest, ServerBehaviour::Hostile] {
+        seeds(sized(15, 500)).for_each(|seed| run(seed, behaviour, |run| run.checks_waits = true));
+    }
 }
 
 /// Returns the seeds that `SEED` selects, or else the first `count`.
@@ -38,8 +46,12 @@ fn seeds(count: u64) -> Range<u64> {
     }
 }
 
-fn run(seed: u64, behaviour: ServerBehaviour) {
-    let once = || catch_unwind(AssertUnwindSafe(|| RandomRun::new(Rng::new(seed), behaviour).run()));
+fn run(seed: u64, behaviour: ServerBehaviour, configure: fn(&mut RandomRun)) {
+    let once = || {
+        let mut run = RandomRun::new(Rng::new(seed), behaviour);
+        configure(&mut run);
+        catch_unwind(AssertUnwindSafe(|| run.run()))
+    };
     let transcripts = [once(), once()].map(|outcome| {
         outcome.unwrap_or_else(|panic| {
             eprintln!("seed {seed}, {behaviour:?}");

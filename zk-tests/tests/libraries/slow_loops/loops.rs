@@ -97,13 +97,6 @@ pub(super) struct ManualLoop<M> {
     output: Option<Transmit>,
 }
 
-#[derive(PartialEq)]
-enum InputState {
-    Drained,
-    /// The machine wants no more for now. Bytes may be unread, so the loop must not wait.
-    Backpressured,
-}
-
 impl<M: Machine> ManualLoop<M> {
     fn open(&mut self, link: LinkId) {
         // `dial` only counts the connection. The stream that it returns is `network` itself.
@@ -114,17 +107,16 @@ impl<M: Machine> ManualLoop<M> {
 
     /// Passes received bytes to the machine, for as long as it wants them. The stream is
     /// non-blocking, so a read error means that no bytes are waiting.
-    fn receive(&mut self) -> InputState {
-        let Some(link) = self.link else { return InputState::Drained };
+    fn receive(&mut self) {
+        let Some(link) = self.link else { return };
         let mut buffer = [0; 4096];
         // After backpressure, `input` may still hold frames from the previous pass.
         self.machine.handle_input(link, &mut self.input, self.network.now());
         while self.machine.wants_input() {
-            let Ok(count) = self.network.read(&mut buffer) else { return InputState::Drained };
+            let Ok(count) = self.network.read(&mut buffer) else { return };
             self.input.extend_from_slice(&buffer[..count]);
             self.machine.handle_input(link, &mut self.input, self.network.now());
         }
-        InputState::Backpressured
     }
 
     /// Writes the pending output. Returns whether the stream has accepted all of it. A write error
@@ -145,7 +137,7 @@ impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
 
     fn run_once(&mut self, program: &mut P) -> NextStep {
         let now = self.network.now();
-        let input_state = self.receive();
+        self.receive();
         program.work(&mut self.machine);
         if self.machine.poll_timeout().is_some_and(|due| due <= now) {
             self.machine.handle_timeout(now);
@@ -163,11 +155,7 @@ impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
             self.output = Some(bytes);
         }
         let has_work = self.machine.poll_work(&mut Context::from_waker(&self.network.waker()), now).is_ready();
-        if has_work || input_state == InputState::Backpressured {
-            NextStep::Again
-        } else {
-            NextStep::Wait(self.machine.poll_timeout())
-        }
+        if has_work { NextStep::Again } else { NextStep::Wait(self.machine.poll_timeout()) }
     }
 }
 
@@ -186,7 +174,7 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
     fn run_once(&mut self, program: &mut P) -> NextStep {
         let Self { inner, links } = self;
         let now = inner.network.now();
-        let input_state = inner.receive();
+        inner.receive();
         program.work(&mut inner.machine);
         loop {
             if let Some(link) = inner.link {
@@ -199,10 +187,10 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
                 Action::Close(_) => panic!("the connection is lost"),
                 Action::Dial { link, .. } => inner.open(link),
                 Action::Write { bytes, .. } => inner.output = Some(bytes),
-                Action::Wait { timeout, .. } if input_state == InputState::Drained => {
+                Action::Wait { timeout, .. } => {
                     return NextStep::Wait(timeout.map(|timeout| now + timeout));
                 }
-                Action::Wait { .. } | Action::Work => return NextStep::Again,
+                Action::Work => return NextStep::Again,
                 Action::End(_) => return NextStep::End,
             }
         }

@@ -13,13 +13,14 @@ mod stores;
 pub(crate) mod support;
 
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use rustls::{ClientConfig, RootCertStore, pki_types::pem::PemObject};
 use zk_proto::{
-    Machine,
-    tls::{Tls, TlsBuilder, TlsError},
+    Machine, Session,
+    tls::{Secured, Tls, TlsBuilder, TlsError},
 };
 use zk_testing::{Authority, Identity};
 
@@ -252,6 +253,25 @@ fn the_scheme_tcp_disables_tls_and_the_scheme_tls_requires_it() {
     let failure = without.run_to_failure();
     assert!(failure.contains("not configured"), "{failure}");
     assert!(!without.is_connected);
+}
+
+#[test]
+fn the_loop_may_not_wait_while_the_tls_layer_holds_back_replies() {
+    let (authority, identity) = authority_and_server_identity(["zk1", "zk2"]);
+    let mut pair = SessionAndServer::new("zk1:2281", None, tls_server(&identity, None));
+    let mut config = pair.tls_session.get_ref().config().clone();
+    config.limits.events = 2;
+    pair.tls_session = Secured::new(Session::new(config, [7; 32]), Some(trusting(&authority)));
+    (0..10).for_each(|number| pair.submit_read(number));
+    pair.run();
+    assert!(pair.reads.len() < 10);
+
+    while pair.tls_session.poll_work(&mut Context::from_waker(Waker::noop()), pair.now).is_ready() {
+        pair.tls_session.handle_input(pair.link(), &mut BytesMut::new(), pair.now);
+        pair.run();
+    }
+
+    assert_eq!(pair.reads.len(), 10);
 }
 
 #[test]

@@ -118,3 +118,18 @@ fn link_failed_contains_the_transport_error() {
     let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected `LinkFailed`") };
     assert_eq!(cause.to_string(), "connection refused (os error 111)");
 }
+
+#[test]
+fn the_integer_form_of_an_id_names_its_link_and_no_other() {
+    let mut pair = Pair::connected();
+    let old = pair.link_id().as_u32();
+    pair.reconnect();
+    pair.take_events();
+    let current = pair.link_id().as_u32();
+
+    pair.disconnect_link(LinkId::from_u32(old));
+    pair.assert_no_events();
+    pair.disconnect_link(LinkId::from_u32(current));
+
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)"]);
+}

@@ -10,6 +10,7 @@ mod network;
 mod rng;
 mod run;
 mod sasl;
+mod waiting;
 pub(crate) mod wire;
 
 pub(crate) use ledger::{Ledger, PendingRequest, Read};

@@ -5,7 +5,7 @@
 //! no faults.
 
 use bytes::{Buf, BytesMut};
-use zk_proto::{Instant, LinkId, Machine, Wants, wire::split_frame};
+use zk_proto::{Instant, LinkId, Machine, Transmit, Wants, wire::split_frame};
 
 use super::{
     ensemble::Connection,
@@ -40,11 +40,27 @@ impl RandomRun {
     pub(crate) fn send_some_output(&mut self) {
         let Some(id) = self.wanted_link() else { return };
         for _ in 0..self.rng.choose(&[1, 10]) {
-            let Some(mut written) = self.session.poll_transmit(id, self.now) else { break };
-            let bytes = written.copy_to_bytes(written.remaining());
-            self.add_to_transcript(format_args!("{id:?} {bytes:?}"));
-            self.links.entry(id).or_default().sent.extend_from_slice(&bytes);
+            let Some(transmit) = self.session.poll_transmit(id, self.now) else { break };
+            self.send(id, transmit);
         }
+    }
+
+    pub(crate) fn send(&mut self, id: LinkId, mut transmit: Transmit) {
+        let bytes = transmit.copy_to_bytes(transmit.remaining());
+        self.add_to_transcript(format_args!("{id:?} {bytes:?}"));
+        self.links.entry(id).or_default().sent.extend_from_slice(&bytes);
+    }
+
+    /// Passes in the bytes that have already arrived. Returns how many the session has taken.
+    pub(crate) fn pass_buffered_input(&mut self) -> usize {
+        let Some(id) = self.wanted_link() else { return 0 };
+        let link = self.links.entry(id).or_default();
+        if !link.is_open || !self.session.wants_input() {
+            return 0;
+        }
+        let bytes_before = link.input.len();
+        self.session.handle_input(id, &mut link.input, self.now);
+        bytes_before - link.input.len()
     }
 
     pub(crate) fn serve_some_frames(&mut self) {

@@ -65,6 +65,8 @@ pub(crate) struct RandomRun {
     pub(crate) ledger: Ledger,
     pub(crate) now: Instant,
     pub(crate) last_tag: u32,
+    /// Whether some steps are followed by [`check_wait`](Self::check_wait).
+    pub(crate) checks_waits: bool,
     /// Everything that the session has returned. Tests run each seed twice and compare the
     /// transcripts, to check that the session is deterministic. `None` under a fuzzer.
     transcript: Option<String>,
@@ -89,6 +91,7 @@ impl RandomRun {
             ledger,
             now: Instant::ORIGIN,
             last_tag: 0,
+            checks_waits: false,
             transcript,
         }
     }
@@ -102,6 +105,9 @@ impl RandomRun {
             }
             self.step();
             self.check_state();
+            if self.checks_waits && self.rng.once_in(8) {
+                self.check_wait();
+            }
         }
         self.run_until_idle();
         self.close_and_check_for_leaks();
@@ -135,7 +141,7 @@ impl RandomRun {
     }
 
     /// Takes up to one, up to three, or all events, so that the event queue sometimes fills up.
-    fn poll_some_events(&mut self) {
+    pub(crate) fn poll_some_events(&mut self) {
         for _ in 0..self.rng.choose(&[1, 3, usize::MAX]) {
             let Some(event) = self.session.poll_event() else {
                 // The queue is empty. With honest servers, the ledger now checks that no watch
