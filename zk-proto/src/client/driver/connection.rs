@@ -258,6 +258,8 @@ impl<S> Open<S> {
                 Poll::Ready(Err(error)) => return Err(error),
             }
         }
+        // The last read may have filled the event queue, which can be empty again by the next turn.
+        self.is_input_paused = !machine.wants_input();
         Ok(true)
     }
 

@@ -11,6 +11,7 @@ mod dns_srv;
 mod driving;
 mod lock_outages;
 mod losses;
+mod own_machine;
 
 use zk_proto::client::drive;
 

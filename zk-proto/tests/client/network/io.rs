@@ -72,6 +72,7 @@ pub(crate) struct Socket {
     pub(crate) is_closed_by_client: bool,
     pub(crate) reads: usize,
     pub(crate) writes: usize,
+    pub(crate) max_bytes_per_read: Option<usize>,
 }
 
 #[derive(Default)]
@@ -248,7 +249,7 @@ impl Io for Network {
         if let Some(Listener::Failing(error)) = self.state().listeners.get(&socket.address.unwrap()) {
             return Poll::Ready(Err(io::Error::other(*error)));
         }
-        let count = socket.connection.to_client.len().min(room);
+        let count = socket.connection.to_client.len().min(room).min(socket.max_bytes_per_read.unwrap_or(usize::MAX));
         if count == 0 && !socket.is_closed_by_server {
             return Poll::Pending;
         }

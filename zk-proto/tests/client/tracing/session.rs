@@ -291,6 +291,28 @@ fn a_changed_session_timeout_is_traced_once() {
 }
 
 #[test]
+fn a_clock_that_goes_back_by_a_heartbeat_interval_logs_one_warning() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (mut server, client) = ScriptedServer::new();
+        server.now = server.now + 3_600 * SECOND;
+        server.connect(SESSION);
+        *recorder.client.lock().unwrap() = Some(client.clone());
+        let latest = server.now;
+        let mut go_back = |by| {
+            server.now = latest - by;
+            server.run_until_idle();
+            recorder.take_matching("WARN the event loop's clock went back")
+        };
+
+        assert_eq!(go_back(TIMEOUT / 4 - Duration::from_millis(1)), [""; 0]);
+        let events = go_back(TIMEOUT / 4);
+        assert!(matches!(&events[..], [event] if event.ends_with("session=0x77 by_ms=2250")), "{events:?}");
+        assert_eq!(go_back(40 * SECOND), [""; 0]);
+        *recorder.client.lock().unwrap() = None;
+    });
+}
+
+#[test]
 fn a_timeout_that_was_rounded_or_comes_from_a_ticket_logs_no_warning() {
     with_recorder(Recorder::default(), |recorder| {
         let builder = |timeout| Builder::from_config(config()).session_timeout(timeout);
