@@ -4,6 +4,9 @@
 //! watches the node, so the answers follow its changes. The loop also polls the client's futures,
 //! and only waits in the mio poll.
 //!
+//! Several processes may run the service, but only the holder of a lock greets. The others answer
+//! `standby`.
+//!
 //! ```text
 //! # with an in-memory server:
 //! cargo run -q -p zk-blocking --example own_loop
@@ -28,7 +31,10 @@ use mio::{
     Events, Interest, Poll, Token,
     net::{TcpListener, TcpStream},
 };
-use zk_blocking::{Blocking, Client, End, MioDriver, Runtime, Wait, mio_waker};
+use zk_blocking::{
+    Background, Blocking, Client, End, MioDriver, Runtime, Wait, mio_waker,
+    recipes::{Lock, LockGuard, LockStatus},
+};
 use zk_testing::TestServer;
 
 const WAKER: Token = Token(0);
@@ -41,6 +47,9 @@ const CLIENT: std::ops::Range<usize> = usize::MAX - 17..usize::MAX - 1;
 /// How long the visitor waits for a write, and for its effect. The service itself waits through any
 /// outage.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after a failed attempt to acquire the lock.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 fn main() -> Result<(), Box<dyn Error>> {
     if let Ok(servers) = env::var("ZK_SERVERS") {
@@ -90,7 +99,7 @@ fn visit(address: SocketAddr, client: &Client) -> Result<(), Box<dyn Error>> {
 }
 
 /// The loop, with the service and the client.
-struct Service {
+pub(crate) struct Service {
     poll: Poll,
     waker: Waker,
     driver: MioDriver,
@@ -98,6 +107,7 @@ struct Service {
     /// ended.
     updater: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     greeting: Greeting,
+    guard: GuardSlot,
     listener: TcpListener,
     /// Indexed by token, counted from `FIRST_VISITOR`. `None` for a closed connection.
     visitors: Vec<Option<TcpStream>>,
@@ -106,8 +116,11 @@ struct Service {
 /// The answer. The future updates it, and the service reads it.
 type Greeting = Arc<Mutex<String>>;
 
+/// The guard of the lock. A background task fills the slot, and the service reads it.
+type GuardSlot = Arc<Mutex<Option<Arc<LockGuard>>>>;
+
 impl Service {
-    fn new(servers: &str) -> Result<(Self, SocketAddr, Client), Box<dyn Error>> {
+    pub(crate) fn new(servers: &str) -> Result<(Self, SocketAddr, Client), Box<dyn Error>> {
         let poll = Poll::new()?;
         let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), WAKER)?));
         let (client, driver) = zk_blocking::builder(servers)?.build(Blocking.seed());
@@ -127,12 +140,19 @@ impl Service {
                 }
             }
         });
-        let service = Self { poll, waker, driver, updater: Some(updater), greeting, listener, visitors: Vec::new() };
+
+        // The driver polls this task, so it needs no executor.
+        let guard = GuardSlot::default();
+        let lock = Lock::new(&client, "/greeter")?;
+        client.spawn(|client| hold_lock(client, lock, guard.clone()));
+
+        let service =
+            Self { poll, waker, driver, updater: Some(updater), greeting, guard, listener, visitors: Vec::new() };
         Ok((service, address, client))
     }
 
     /// Serves until the client has ended.
-    fn run(mut self) -> io::Result<End> {
+    pub(crate) fn run(mut self) -> io::Result<End> {
         let mut events = Events::with_capacity(64);
         loop {
             // Polls the future first, so that the `turn` call below sends its requests.
@@ -157,10 +177,26 @@ impl Service {
                 match event.token() {
                     WAKER => {}
                     LISTENER => self.accept()?,
-                    Token(token) => serve(&mut self.visitors[token - FIRST_VISITOR], &self.greeting),
+                    Token(token) => {
+                        let answer = self.answer();
+                        serve(&mut self.visitors[token - FIRST_VISITOR], &answer);
+                    }
                 }
             }
         }
+    }
+
+    fn answer(&self) -> String {
+        if !self.holds_lock() {
+            return "standby".into();
+        }
+        self.greeting.lock().expect("the mutex is not poisoned").clone()
+    }
+
+    /// Asks the guard each time, because it notices a loss even if the loop has been blocked.
+    fn holds_lock(&self) -> bool {
+        let guard = self.guard.lock().expect("the mutex is not poisoned").clone();
+        guard.is_some_and(|guard| guard.status() == LockStatus::Held)
     }
 
     fn accept(&mut self) -> io::Result<()> {
@@ -179,22 +215,40 @@ impl Service {
 }
 
 /// Answers every line of a visitor, until the connection ends.
-fn serve(visitor: &mut Option<TcpStream>, greeting: &Greeting) {
+fn serve(visitor: &mut Option<TcpStream>, answer: &str) {
     let mut buffer = [0; 1024];
     while let Some(stream) = visitor {
         match stream.read(&mut buffer) {
             Ok(0) => *visitor = None,
             Ok(count) => {
                 let lines = buffer[..count].iter().filter(|byte| **byte == b'\n').count();
-                let answer =
-                    format!("{}\n", greeting.lock().expect("no thread panics while it holds the lock")).repeat(lines);
+                let answers = format!("{answer}\n").repeat(lines);
                 // A visitor that does not read the answers is disconnected.
-                if stream.write_all(answer.as_bytes()).is_err() {
+                if stream.write_all(answers.as_bytes()).is_err() {
                     *visitor = None;
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
             Err(_) => *visitor = None,
+        }
+    }
+}
+
+/// Acquires the lock, and again after each loss, until the client is closed.
+async fn hold_lock(client: Background, lock: Lock, slot: GuardSlot) {
+    loop {
+        match lock.acquire().await {
+            Ok(guard) => {
+                let guard = Arc::new(guard);
+                *slot.lock().expect("the mutex is not poisoned") = Some(guard.clone());
+                guard.lost().await;
+                *slot.lock().expect("the mutex is not poisoned") = None;
+            }
+            Err(zk_blocking::Error::Ended { .. }) => return,
+            Err(error) => {
+                eprintln!("cannot lock: {error}");
+                _ = client.sleep(RETRY_DELAY).await;
+            }
         }
     }
 }
@@ -210,8 +264,7 @@ async fn update_greeting(client: Client, greeting: Greeting) -> Result<(), zk_bl
     }
     loop {
         let (data, _, mut watcher) = client.get_data("/greeting").watch().resend().await?;
-        *greeting.lock().expect("no thread panics while it holds the lock") =
-            String::from_utf8_lossy(&data).into_owned();
+        *greeting.lock().expect("the mutex is not poisoned") = String::from_utf8_lossy(&data).into_owned();
         if watcher.changed().await.is_err() {
             return Ok(());
         }

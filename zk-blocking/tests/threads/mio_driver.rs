@@ -2,12 +2,16 @@
 
 #![cfg(unix)]
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use mio::{Events, Poll, Token};
-use zk_blocking::{Blocking, MioDriver, Runtime, mio_waker};
+use zk_blocking::{Blocking, MioDriver, Runtime, mio_waker, recipes::Lock};
 
-use crate::prelude::*;
+use crate::{eventually, prelude::*};
 
 // Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../examples/own_loop.rs"]
@@ -73,7 +77,41 @@ fn the_example_runs_and_leaves_no_session_and_no_node() {
     own_loop::run(&server.connect_string()).unwrap();
 
     assert!(server.sessions().is_empty());
-    assert_eq!(server.children("/").unwrap(), ["zookeeper"]);
+    // The lock's path is a container, which the server deletes within a second.
+    eventually(|| server.children("/").unwrap() == ["zookeeper"]);
+}
+
+#[test]
+fn the_example_keeps_its_lock_through_a_restart_and_contends_again_after_an_expiry() {
+    let server = TestServer::start().unwrap();
+    let rival = zk_blocking::connect(&server.connect_string()).unwrap();
+    rival.create("/greeting", b"hello").wait().unwrap();
+    let (service, address, client) = own_loop::Service::new(&server.connect_string()).unwrap();
+    let serving = thread::spawn(move || service.run());
+    let visitor = TcpStream::connect(address).unwrap();
+    let ask = || {
+        (&visitor).write_all(b"\n").unwrap();
+        BufReader::new(&visitor).lines().next().unwrap().unwrap()
+    };
+    eventually(|| ask() == "hello");
+    let holder = server.children("/greeter");
+
+    server.restart();
+    client.exists("/").resend().wait().unwrap();
+    eventually(|| ask() == "hello");
+    assert_eq!(server.children("/greeter"), holder);
+
+    let lock = Lock::new(&rival, "/greeter").unwrap();
+    let acquiring = thread::spawn(move || lock.acquire().wait().unwrap());
+    eventually(|| server.children("/greeter").unwrap().len() == 2);
+    server.expire_session(client.session().unwrap());
+    let guard = acquiring.join().unwrap();
+    eventually(|| ask() == "standby");
+
+    drop(guard);
+    eventually(|| ask() == "hello");
+    client.close().wait();
+    assert_eq!(serving.join().unwrap().unwrap(), End::Closed);
 }
 
 #[test]
@@ -176,7 +214,7 @@ fn a_stalled_loop_is_not_advised_to_use_an_option_that_this_adapter_lacks() {
     let (server, mut event_loop, client) = EventLoop::start_on(server);
     event_loop.run_until(client.exists("/")).unwrap();
 
-    crate::eventually(|| server.sessions().is_empty());
+    eventually(|| server.sessions().is_empty());
     while client.last_loss().is_none() {
         event_loop.step();
     }

@@ -1,7 +1,7 @@
 //! An in-memory server with a virtual clock, and non-blocking streams to it, for tests of [`Pump`].
 
 use std::{
-    cell::RefCell,
+    cell::{RefCell, RefMut},
     io::{self, ErrorKind, Read, Write},
     rc::Rc,
     time::Duration,
@@ -17,6 +17,9 @@ use zk_testing::{
 /// Streams block at random, so one `Next::Wait` does not prove that there is no input. After this
 /// many in a row, `run_until_idle` considers the machine idle.
 const IDLE_WAITS: u32 = 30;
+
+/// A wait does not end when input arrives, so `step` lets at most this much time pass.
+const MAX_STEP: Duration = Duration::from_millis(100);
 
 /// Returns a new session with default settings and a fixed seed.
 pub(crate) fn session(servers: &str) -> Session<u32> {
@@ -83,6 +86,20 @@ impl VirtualServer {
 
     pub(crate) fn now(&self) -> Instant {
         *self.now.borrow()
+    }
+
+    pub(crate) fn state(&self) -> RefMut<'_, Server> {
+        self.inner.borrow_mut()
+    }
+
+    /// Takes one turn, and then dials or lets time pass, as the pump says.
+    pub(crate) fn step<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>, behaviour: StreamBehaviour) {
+        match pump.turn(machine, self.now()) {
+            Next::Work => {}
+            Next::Dial { link, .. } => pump.open(link, self.dial(behaviour)),
+            Next::Wait { timeout, .. } => self.advance(timeout.unwrap_or(MAX_STEP).min(MAX_STEP)),
+            Next::End(_) => self.advance(MAX_STEP),
+        }
     }
 
     pub(crate) fn advance(&self, time: Duration) {

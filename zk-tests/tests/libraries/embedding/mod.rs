@@ -28,16 +28,21 @@ mod proto_examples {
 }
 #[path = "../../../../zk-proto/docs/bare_loop.rs"]
 mod bare_loop;
+#[path = "../../../../zk-proto/docs/ephemeral_node.rs"]
+mod ephemeral_node;
 
 mod bare_loops;
 mod by_hand;
 mod clocks;
 mod every_loop;
 mod in_a_mio_loop;
+mod keeping_a_node;
 mod on_an_executor;
 mod pages;
 mod session_loops;
+mod symptoms;
 mod through_a_proxy;
+mod without_poll_work;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 

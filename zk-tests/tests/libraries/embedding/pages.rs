@@ -18,7 +18,14 @@ const PAGES: [Page; 3] = [
         ],
     },
     Page { name: "runtimes.md", sources: &["zk-proto/examples/smol_io.rs", "zk-tests/examples/compio_io.rs"] },
-    Page { name: "bare-protocol.md", sources: &["zk-proto/docs/bare_loop.rs", "zk-tests/examples/printing_proxy.rs"] },
+    Page {
+        name: "bare-protocol.md",
+        sources: &[
+            "zk-proto/docs/bare_loop.rs",
+            "zk-proto/docs/ephemeral_node.rs",
+            "zk-tests/examples/printing_proxy.rs",
+        ],
+    },
 ];
 
 #[test]
