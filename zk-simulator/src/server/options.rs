@@ -51,13 +51,14 @@ pub enum Version {
     /// 3.9.3.
     #[default]
     V3_9,
-    /// Current ClickHouse Keeper (26.6 and later) with all feature flags on, reached at a follower.
+    /// ClickHouse Keeper 26.6 with all feature flags on, reached at a follower.
     /// It has the features of 3.9 except `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
     /// SASL. The node `/keeper/feature_flags` lists its features.
     ///
     /// * Sessions, the handshake, authentication, stats and invalid requests are as in
     ///   [`Keeper`](Self::Keeper). Reads do not keep a session alive; pings and writes do.
-    /// * ACLs keep `world:anyone` entries too, but the fully open ACL is stored as an empty one.
+    /// * ACLs keep `world:anyone` entries too, except for `world:anyone:cdrwa`. So the open ACL is
+    ///   stored as an empty one, and beside other entries, only those grant access.
     /// * Each kind of watch is kept separately and sends its own event, whether the client may read
     ///   the node or not. The event of a recursive watch has the watched path, not that of the
     ///   changed node.

@@ -90,11 +90,12 @@ fn to_stored_by_keeper(list: &[Acl], identities: &[Identity], version: Version) 
     if stored.is_empty() && !list.is_empty() {
         return Err(ErrorCode::InvalidAcl);
     }
-    // The old Keeper stores no `world` entries at all.
     if version == Version::Keeper {
+        // The old Keeper stores no `world` entries at all.
         stored.retain(|acl| scheme_and_id(&acl.id).0 != "world");
-    } else if stored.iter().all(|acl| *acl == Acl::anyone(Perms::ALL)) {
-        stored.clear();
+    } else {
+        // 26.6 drops this entry even beside others, which closes the node (ClickHouse#120177).
+        stored.retain(|acl| *acl != Acl::anyone(Perms::ALL));
     }
     Ok(stored)
 }
@@ -175,10 +176,11 @@ mod tests {
             Case { given: "", old: Some(""), current: Some("") },
             Case { given: "world:anyone:cdrwa", old: Some(""), current: Some("") },
             Case { given: "world:anyone:r", old: Some(""), current: Some("world:anyone:r") },
+            Case { given: "world:anyone:cdrwa digest:a:1:r", old: Some("digest:a:1:r"), current: Some("digest:a:1:r") },
             Case {
-                given: "world:anyone:cdrwa digest:a:1:r",
+                given: "world:anyone:cdrw digest:a:1:r",
                 old: Some("digest:a:1:r"),
-                current: Some("world:anyone:cdrwa digest:a:1:r"),
+                current: Some("world:anyone:cdrw digest:a:1:r"),
             },
             // Keeper does not support the scheme `ip`, so only the digest is usable.
             Case {
