@@ -225,6 +225,14 @@ impl Outcome {
         String::from_utf8(self.stdout).unwrap()
     }
 
+    /// As [`ok`](Self::ok), but allows one warning: that an imported ACL locks the caller out.
+    #[track_caller]
+    pub(crate) fn ok_but_for_lockout(self) -> String {
+        let has_only_the_warning = self.stderr.contains("need to undo it") && self.stderr.lines().count() == 1;
+        assert!(self.code == Some(0) && (has_only_the_warning || self.stderr.is_empty()), "{self}");
+        String::from_utf8(self.stdout).unwrap()
+    }
+
     /// Asserts success, an empty stdout, and that stderr contains all `messages`.
     #[track_caller]
     pub(crate) fn warns(self, messages: &[&str]) {

@@ -3,10 +3,15 @@
 //! ZooKeeper can only replace a whole ACL. So an edit reads each node's ACL, changes it, and writes
 //! it back with the version that it has read. After a conflict, it reads the ACL again.
 //!
+//! A server's snapshot omits an ACL that is first used while the server writes that file. After a
+//! restart, nodes with such an ACL can be unusable (ZOOKEEPER-4689). So the edit of a tree begins
+//! with a *sample* of each ACL: one of its nodes. All new ACLs then come into use within a short
+//! time, which a snapshot is less likely to hit.
+//!
 //! The steps and ZooKeeper's rules are those of [`new_acl`](super::new_acl). Paths are relative to
 //! the chroot.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use zk_proto::{
     acl::Perms,
@@ -18,13 +23,14 @@ use zk_proto::{
 
 use super::{
     UNCHANGED,
-    grants::Grants,
+    grants::{Grants, has_open_entry_beside_others, open_entry_dropped},
     new_acl::{DROPPED_ENTRY, Risks, TreeOutcome, has_admin, lockout_warning},
     opened_nodes::OpenedNodes,
     plan::with_nothing_changed_note,
 };
 use crate::{
     failure::{About, Exit, Failure, Needs, ReadError},
+    interrupt,
     note::note,
     output::{Output, change},
     runtime::Wait,
@@ -34,7 +40,7 @@ use crate::{
         acl_entries::{grants_nothing, has_scheme, may_be_masked_for, open_if_empty},
         acl_walk::{NodeAcl, for_each_acl},
         progress::Progress,
-        window::Window,
+        window::{Window, pipelined},
     },
     unfinished::CompletedCount,
 };
@@ -51,12 +57,23 @@ pub(crate) enum EditKind {
 
 /// Permissions to grant or revoke, and the node or tree to change.
 pub(crate) struct AclEdit<'a> {
-    pub(crate) session: &'a Session,
-    pub(crate) root: &'a str,
-    pub(crate) is_recursive: bool,
-    pub(crate) kind: EditKind,
-    /// Must have no entry of the scheme `auth`, which stored ACLs never contain.
-    pub(crate) entries: &'a [Acl],
+    session: &'a Session,
+    root: &'a str,
+    is_recursive: bool,
+    kind: EditKind,
+    entries: &'a [Acl],
+    findings: Findings,
+}
+
+/// What [`AclEdit::check`] has found for the later steps.
+#[derive(Default)]
+struct Findings {
+    /// Whether the ACL of any node needs the edit.
+    has_changes: bool,
+    /// See [`Grants::drops_open_entry`].
+    drops_open_entry: bool,
+    /// The paths of the nodes to edit first.
+    samples: Vec<String>,
 }
 
 /// Why a node was not edited.
@@ -64,6 +81,8 @@ enum NodeError {
     /// The command lacks `ADMIN`.
     Denied,
     EmptyResult,
+    /// The server would drop `world:anyone:cdrwa` from the new ACL.
+    OpenEntryDropped,
     /// Another client has recreated the node between the read and the write.
     Recreated,
     Request(Error),
@@ -74,6 +93,7 @@ impl NodeError {
         let failure = match self {
             Self::Denied => Needs::ADMIN.denial(),
             Self::EmptyResult => Failure::usage(EMPTY_RESULT),
+            Self::OpenEntryDropped => open_entry_dropped(),
             Self::Recreated => Failure::new(
                 Exit::Conflict,
                 "the node was recreated meanwhile, and has got the edited ACL of its predecessor: check it",
@@ -89,12 +109,41 @@ struct NodeGroup {
     first_path: String,
     count: usize,
     new_acl: Vec<Acl>,
+    first_leaf: Option<String>,
+    /// The first node with children that the command may list.
+    first_listed_parent: Option<String>,
 }
 
-impl AclEdit<'_> {
-    /// Returns the risks of the edit. Fails if the server would refuse the entries, or if an ACL
-    /// would become empty. Changes nothing.
-    pub(crate) fn check(&self) -> Result<Risks, Failure> {
+impl NodeGroup {
+    fn new(first_path: &str, new_acl: Vec<Acl>) -> Self {
+        Self { first_path: first_path.to_owned(), count: 0, new_acl, first_leaf: None, first_listed_parent: None }
+    }
+
+    fn add(&mut self, path: &str, node: &NodeAcl) {
+        self.count += 1;
+        if node.stat.num_children == 0 {
+            self.first_leaf.get_or_insert_with(|| path.to_owned());
+        } else if !node.hides_children() {
+            self.first_listed_parent.get_or_insert_with(|| path.to_owned());
+        }
+    }
+}
+
+impl<'a> AclEdit<'a> {
+    /// `entries` must have no entry of the scheme `auth`, which stored ACLs never contain.
+    pub(crate) fn new(
+        session: &'a Session,
+        root: &'a str,
+        is_recursive: bool,
+        kind: EditKind,
+        entries: &'a [Acl],
+    ) -> Self {
+        Self { session, root, is_recursive, kind, entries, findings: Findings::default() }
+    }
+
+    /// Returns the risks of the edit. Fails if the server would refuse the entries or close an open
+    /// node, or if an ACL would become empty. Changes nothing, and must precede the other steps.
+    pub(crate) fn check(&mut self) -> Result<Risks, Failure> {
         let mut opened = OpenedNodes::default();
         let mut first_with_hidden_children = None;
         let mut groups = Vec::<NodeGroup>::new();
@@ -114,23 +163,33 @@ impl AclEdit<'_> {
             }
             opened.add_if_opened(path, &node.acl, &new_acl);
             let index = *group_by_acl.entry(Vec::from_iter(node.acl.iter().map(Acl::to_string))).or_insert_with(|| {
-                groups.push(NodeGroup { first_path: path.to_owned(), count: 0, new_acl });
+                groups.push(NodeGroup::new(path, new_acl));
                 groups.len() - 1
             });
-            groups[index].count += 1;
+            groups[index].add(path, &node);
             Ok(())
         })
         .map_err(with_nothing_changed_note)?;
         drop(progress);
 
         let server_root = self.session.client.root().to_server(self.root);
-        let acls = groups.iter().map(|group| &*group.new_acl).chain([self.entries]);
+        // The writes may meet an open node that this walk has not seen.
+        let edited_open_acl = self.apply(&Acl::open());
+        let acls = groups.iter().map(|group| &*group.new_acl).chain([self.entries, &edited_open_acl]);
         let grants = Grants::probe(self.session, &server_root, acls)?;
         grants.check_accepted(self.entries).map_err(with_nothing_changed_note).about(self.root)?;
         if let Some((group, others)) = first_and_others(&groups, grants_nothing) {
             let failure = Failure::usage(format_args!("{EMPTY_RESULT}{others}"));
             return Err(failure.with_note(UNCHANGED).about(&group.first_path));
         }
+        let first_open = groups.iter().find(|group| has_open_entry_beside_others(&group.new_acl));
+        let may_write_open_entry = first_open.is_some() || has_open_entry_beside_others(&edited_open_acl);
+        let drops_open_entry = may_write_open_entry && grants.drops_open_entry(self.session)?;
+        if let Some(group) = first_open.filter(|_| drops_open_entry) {
+            return Err(open_entry_dropped().with_note(UNCHANGED).about(&group.first_path));
+        }
+        self.findings =
+            Findings { has_changes: !groups.is_empty(), drops_open_entry, samples: self.samples(&grants, &groups) };
 
         let grants_to_all = self.kind == EditKind::Add && self.entries.iter().any(|entry| has_scheme(entry, "world"));
         let unchecked = first_with_hidden_children
@@ -142,6 +201,25 @@ impl AclEdit<'_> {
         let may_open_nodes = !messages.is_empty();
         messages.extend(self.risk_of_lockout(&grants, &groups));
         Ok(Risks { messages, may_open_nodes })
+    }
+
+    /// Returns whether the check has found a node that needs the edit.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.findings.has_changes
+    }
+
+    /// Returns a node of each group, unless its new ACL would hide its children from the walk.
+    fn samples(&self, grants: &Grants, groups: &[NodeGroup]) -> Vec<String> {
+        // The first write of any edit brings a single ACL into use.
+        if groups.len() < 2 {
+            return Vec::new();
+        }
+        let revokes_read = self.kind == EditKind::Remove && self.names_read();
+        let sample = |group: &NodeGroup| {
+            let stays_listable = !revokes_read || grants.allows(&group.new_acl, Perms::READ);
+            group.first_leaf.clone().or_else(|| group.first_listed_parent.clone().filter(|_| stays_listable))
+        };
+        groups.iter().filter_map(sample).collect()
     }
 
     fn risk_of_lockout(&self, grants: &Grants, groups: &[NodeGroup]) -> Option<String> {
@@ -210,7 +288,9 @@ impl AclEdit<'_> {
             progress: Progress::of_walk("setting", self.session, self.root),
             in_doubt: 0,
             tops: vec![self.root.to_owned()],
+            finished_samples: HashSet::new(),
         };
+        tree.edit_samples()?;
         while let Some(top) = tree.tops.pop() {
             tree.edit_subtree(&top)?;
         }
@@ -263,6 +343,9 @@ impl AclEdit<'_> {
         match self.apply(acl) {
             new_acl if new_acl == acl => Ok(None),
             new_acl if grants_nothing(&new_acl) => Err(NodeError::EmptyResult),
+            new_acl if self.findings.drops_open_entry && has_open_entry_beside_others(&new_acl) => {
+                Err(NodeError::OpenEntryDropped)
+            }
             new_acl => Ok(Some(new_acl)),
         }
     }
@@ -279,7 +362,11 @@ impl AclEdit<'_> {
     }
 
     fn may_grant_read(&self) -> bool {
-        self.kind == EditKind::Add && self.entries.iter().any(|entry| entry.perms.contains(Perms::READ))
+        self.kind == EditKind::Add && self.names_read()
+    }
+
+    fn names_read(&self) -> bool {
+        self.entries.iter().any(|entry| entry.perms.contains(Perms::READ))
     }
 
     fn report_hidden_children(&self, path: &str, node: &NodeAcl) {
@@ -327,26 +414,65 @@ struct TreeEdit<'a> {
     in_doubt: usize,
     /// The nodes at which a walk has yet to start.
     tops: Vec<String>,
+    /// The samples that have been edited or reported. The walks skip them, because an edited ACL
+    /// may be hidden from the command.
+    finished_samples: HashSet<&'a str>,
 }
 
+/// The `setACL` requests in flight, each with the node as it was read.
+type Writes = Window<(String, NodeAcl), Stat>;
+
 impl TreeEdit<'_> {
+    /// Edits the samples, and waits for all replies.
+    fn edit_samples(&mut self) -> Result<(), Failure> {
+        let edit = self.edit;
+        let Session { client, request_timeout, .. } = edit.session;
+        let mut in_flight = Writes::new();
+        // The check's reads may be old, because the user may have been asked since.
+        let get_acl = |path: &&String| client.get_acl(path).resend().timeout(*request_timeout).send();
+        for (path, reply) in pipelined(&edit.findings.samples, get_acl) {
+            interrupt::check()?;
+            match reply {
+                Ok((acl, stat)) => {
+                    self.finished_samples.insert(path);
+                    self.start_edit(&mut in_flight, path, NodeAcl::without_walk(acl, stat))?;
+                }
+                // The walk handles a node that has changed since the check.
+                Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => {}
+                Err(error) => return Err(ReadError(error)).about(path),
+            }
+        }
+        self.finish_edits(in_flight)
+    }
+
     /// Edits the nodes that one walk from `top` finds. Keeps many requests in flight.
     fn edit_subtree(&mut self, top: &str) -> Result<(), Failure> {
-        let edit = self.edit;
-        let mut in_flight = Window::new();
-        for_each_acl(edit.session, top, |path, node| {
+        let mut in_flight = Writes::new();
+        for_each_acl(self.edit.session, top, |path, node| {
             self.progress.step();
-            let Some(node) = node else { return self.handle_error(path, NodeError::Denied) };
-            match edit.edited(&node.acl) {
-                Ok(Some(new_acl)) => {
-                    let request = edit.send_set_acl(path, &new_acl, &node.stat);
-                    in_flight.push((path.to_owned(), node), request);
-                }
-                Ok(None) => edit.report_hidden_children(path, &node),
-                Err(error) => self.handle_error(path, error)?,
+            match node {
+                _ if self.finished_samples.contains(path) => Ok(()),
+                Some(node) => self.start_edit(&mut in_flight, path, node),
+                None => self.handle_error(path, NodeError::Denied),
             }
-            in_flight.wait_if_full().map_or(Ok(()), |((path, node), reply)| self.handle_reply(path, &node, reply))
         })?;
+        self.finish_edits(in_flight)
+    }
+
+    /// Sends the write that a node needs, if any. Handles the oldest reply if the window is full.
+    fn start_edit(&mut self, in_flight: &mut Writes, path: &str, node: NodeAcl) -> Result<(), Failure> {
+        match self.edit.edited(&node.acl) {
+            Ok(Some(new_acl)) => {
+                let request = self.edit.send_set_acl(path, &new_acl, &node.stat);
+                in_flight.push((path.to_owned(), node), request);
+            }
+            Ok(None) => self.edit.report_hidden_children(path, &node),
+            Err(error) => self.handle_error(path, error)?,
+        }
+        in_flight.wait_if_full().map_or(Ok(()), |((path, node), reply)| self.handle_reply(path, &node, reply))
+    }
+
+    fn finish_edits(&mut self, mut in_flight: Writes) -> Result<(), Failure> {
         in_flight.try_for_each(|((path, node), reply)| self.handle_reply(path, &node, reply))
     }
 
@@ -375,6 +501,7 @@ impl TreeEdit<'_> {
             }
             NodeError::Denied
             | NodeError::EmptyResult
+            | NodeError::OpenEntryDropped
             | NodeError::Recreated
             | NodeError::Request(Error::Server(ErrorCode::NoAuth | ErrorCode::BadVersion)) => {}
             NodeError::Request(_) => return Err(error.about(path)),

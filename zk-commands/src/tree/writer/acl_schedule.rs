@@ -25,11 +25,13 @@ use super::{
     check::ChangesByParent,
     failure_at,
     grants::Grants,
+    new_acl::lockout_warning,
     plan::WritePlan,
 };
 use crate::{
     failure::{Exit, Failure},
     session::Session,
+    text::and_others,
     tree::acl_entries::reveals_more,
 };
 
@@ -45,6 +47,8 @@ pub(super) struct AclSchedule {
     pub(super) after: Vec<SetAcl>,
     /// The number of nodes that have a temporary entry during the other writes.
     pub(super) temporary_entries: usize,
+    /// Set if a final ACL from the source does not give the command `ADMIN`.
+    pub(super) lockout_warning: Option<String>,
 }
 
 impl WritePlan<'_> {
@@ -59,7 +63,8 @@ impl WritePlan<'_> {
     ) -> Result<AclSchedule, Failure> {
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
-        let mut schedule = AclSchedule::default();
+        let lockout_warning = self.risk_of_lockout(&grants, &updates);
+        let mut schedule = AclSchedule { lockout_warning, ..AclSchedule::default() };
         self.schedule_new_nodes(&mut schedule, &grants, parents)?;
         for update in updates {
             // `WRITE` to replace the node's data, `CREATE` and `DELETE` for its children.
@@ -78,6 +83,18 @@ impl WritePlan<'_> {
         // A path sorts after its parent's path, so descending order puts children first.
         schedule.after.sort_by(|one, other| other.path.cmp(&one.path));
         Ok(schedule)
+    }
+
+    /// Returns the warning of `zk acl set` for the first node that gets an ACL from the source
+    /// under which the command lacks `ADMIN`.
+    fn risk_of_lockout(&self, grants: &Grants, updates: &[AclUpdate]) -> Option<String> {
+        let new_nodes = self.writes.iter().filter(|write| write.is_create() && write.has_source_acl);
+        let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
+        let of_existing_nodes = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
+        let mut locked = of_existing_nodes.chain(of_new_nodes).filter(|(_, acl)| !grants.allows(acl, Perms::ADMIN));
+        let (path, acl) = locked.next()?;
+        let path = self.session.client.root().to_client(path).unwrap_or(path);
+        Some(lockout_warning(grants, path, acl)? + &and_others(locked.count()))
     }
 
     /// Finds the new nodes whose final ACLs would forbid the plan's writes below them. Each is

@@ -1,7 +1,12 @@
 //! Replaces entries of the scheme `auth` by the ids that they stand for.
 //!
-//! A server does that when it stores an ACL. An edit needs the ids beforehand, to compare them with
-//! stored entries.
+//! A server does that when it stores an ACL. An edit and a dry run need the ids beforehand, to
+//! compare them with stored entries.
+//!
+//! Servers ignore the id of an `auth` entry. So `auth:bob:secret:w`, which zkCli's users often
+//! write, stands for the caller, whether that is Bob or not.
+
+use std::slice;
 
 use zk_proto::{
     AuthInfo,
@@ -16,7 +21,9 @@ use crate::{
     tree::acl_entries::has_scheme,
 };
 
-/// Returns `entries` with an entry for each id of the session in place of each `auth` entry.
+/// Returns the entries of an edit with the session's ids in place of each `auth` entry: all of
+/// them, or those that the entry names. Fails if it names another identity.
+///
 /// `credentials` are those of the command's options, and `path` is the node to change.
 pub(crate) fn expand_auth(
     session: &Session,
@@ -24,21 +31,57 @@ pub(crate) fn expand_auth(
     credentials: &[AuthInfo],
     entries: &[Acl],
 ) -> Result<Vec<Acl>, Failure> {
-    if !entries.iter().any(|entry| has_scheme(entry, "auth")) {
+    if !has_auth_entry(entries) {
         return Ok(entries.to_vec());
     }
     let own = own_entries(session, path, credentials).map_err(|failure| failure.with_note(UNCHANGED)).about(path)?;
+    let mut expanded = Vec::new();
+    for entry in entries {
+        let name = entry.id.id.as_deref().unwrap_or_default();
+        let named = Vec::from_iter(own.iter().filter(|own| name.is_empty() || is_named(own, name)).cloned());
+        if has_scheme(entry, "auth") && named.is_empty() {
+            // The message omits the name, which may contain a password.
+            let message = "an entry of the scheme auth can stand only for this command's credentials, but names \
+                           others: write digest:ID:PERMISSIONS, with the id that \"zk digest USER:PASSWORD\" prints";
+            return Err(Failure::usage(message).with_note(UNCHANGED).about(path));
+        }
+        expanded.extend(with_own_ids(slice::from_ref(entry), &named));
+    }
+    Ok(expanded)
+}
+
+pub(super) fn has_auth_entry(acl: &[Acl]) -> bool {
+    acl.iter().any(|entry| has_scheme(entry, "auth"))
+}
+
+/// Returns `acl` with an entry for each id of `own` in place of each `auth` entry.
+pub(super) fn with_own_ids(acl: &[Acl], own: &[Acl]) -> Vec<Acl> {
     let expand = |entry: &Acl| {
         if !has_scheme(entry, "auth") {
             return vec![entry.clone()];
         }
         own.iter().map(|own| Acl { perms: entry.perms, id: own.id.clone() }).collect()
     };
-    Ok(entries.iter().flat_map(expand).collect())
+    acl.iter().flat_map(expand).collect()
+}
+
+/// Returns whether `name` means the id of `own`. It may be that id, `USER` or `USER:PASSWORD`.
+fn is_named(own: &Acl, name: &str) -> bool {
+    let id = own.id.id.as_deref().unwrap_or_default();
+    if name == id {
+        return true;
+    }
+    match (has_scheme(own, "digest"), name.split_once(':')) {
+        // Each password of a user is an identity of its own.
+        (true, Some((user, password))) => digest_id(user, password) == id,
+        (true, None) => id.split_once(':').is_some_and(|(user, _)| user == name),
+        (false, Some((user, _))) => user == id,
+        (false, None) => false,
+    }
 }
 
 /// Returns an entry with all permissions for each id under which the session has authenticated.
-fn own_entries(session: &Session, path: &str, credentials: &[AuthInfo]) -> Result<Vec<Acl>, Failure> {
+pub(super) fn own_entries(session: &Session, path: &str, credentials: &[AuthInfo]) -> Result<Vec<Acl>, Failure> {
     let unknown_ids = || {
         let advice = "name them in the entries (\"zk digest\", \"zk x509\")";
         Failure::new(Exit::Other, format_args!("cannot tell which ids the scheme auth stands for: {advice}"))

@@ -212,3 +212,21 @@ fn a_dry_run_of_upload_lists_the_changes_and_makes_none() {
 
     assert_eq!(server.dump("/"), before);
 }
+
+#[test]
+fn an_upload_with_parents_creates_a_missing_chroot() {
+    on_each_server("upload-chroot", |zk| {
+        let folder = folder_with_files("upload-chroot", &[("a", b"1"), ("zknode.data", b"top")]);
+        let below = Zk::on(format!("{}/new/app", zk.servers()));
+        let upload = |options: &str| below.run(&format!("upload {options} {} /", folder.display()));
+
+        assert_eq!(upload("").code, Some(exit::NO_NODE));
+        assert!(upload("-p --dry-run").ok().ends_with("+ /\n+ /a\n"));
+        upload("-p").ok();
+
+        assert_eq!([zk.ok("get /new/app"), zk.ok("get /new/app/a")], ["top", "1"]);
+        // An existing chroot is no conflict, and keeps its data.
+        zk.ok("rm /new/app/a");
+        upload("-p").warns(&["the root keeps its data"]);
+    });
+}

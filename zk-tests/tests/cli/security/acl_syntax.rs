@@ -92,7 +92,8 @@ fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     let typed = "x509:CN=app, O=Lab:w";
 
     zk.run_words(&["create", "/a", "--acl", typed, "--acl", "world:anyone:r"]).ok();
-    zk.run_with_stdin("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string()).ok();
+    zk.run_with_stdin("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string())
+        .warns(&["need to undo it"]);
 
     assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
@@ -110,7 +111,8 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     const MERGED: &str = "sasl:kafka:cdrwa,world:anyone:w";
     let server = TestServer::builder().sasl_user("kafka", "pw").start().unwrap();
     let zk = Zk::on(server.connect_string());
-    zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
+    zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string())
+        .warns(&["need to undo it"]);
 
     let shown = zk.run("acl get /a");
     zk.run_words(&["create", "/copy", "--acl", shown.stdout_text()]).ok();

@@ -21,7 +21,11 @@ fn only_the_named_permissions_of_the_named_identity_change() {
         assert_eq!(as_bob("acl get -R /t"), format!("/t {bob}:cdrwa,{eve}:rw,{ann}:rw\n/t/key {bob}:cdrwa,{ann}:rw\n"));
 
         assert_eq!(changed(&format!("remove -R /t {ann}:w {eve}:cdrwa")), 2);
-        assert_eq!(changed(&format!("remove -R /t {ann}:w {eve}:cdrwa")), 0);
+        zk.run(&format!("{AUTH_AS_BOB} --json acl remove -R /t {ann}:w {eve}:cdrwa")).exits_with(
+            0,
+            "{\"path\":\"/t\",\"set\":0}\n",
+            &["no entry matches"],
+        );
         assert_eq!(as_bob("acl get -R /t"), format!("/t {bob}:cdrwa,{ann}:r\n/t/key {bob}:cdrwa,{ann}:r\n"));
     });
 }
@@ -53,6 +57,174 @@ fn auth_stands_for_the_credentials_of_the_command() {
 
     zk.run("acl add / auth::r").fails(exit::ERROR, &["no credentials", "nothing was changed"]);
     zk.run_with_stdin("shell", "addauth digest eve:pw\nacl add / auth::r").fails(exit::ERROR, &["which ids"]);
+}
+
+#[test]
+fn an_auth_entry_that_names_other_credentials_is_refused() {
+    let (server, zk) = in_memory();
+    zk.ok(&format!("{AUTH_AS_BOB} create /a --acl auth::cdrwa,{}:rw", id_of("eve")));
+
+    for command in ["add", "remove", "remove -Rn"] {
+        for name in ["eve", "eve:hunter2", "bob:hunter2", ":"] {
+            let outcome = zk.run(&format!("{AUTH_AS_BOB} acl {command} /a auth:{name}:w"));
+
+            assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
+            outcome.fails(exit::USAGE, &["zk digest", "nothing was changed"]);
+        }
+    }
+    assert_eq!(server.node("/a").unwrap().stat.aversion, 0);
+}
+
+#[test]
+fn an_auth_entry_that_names_own_credentials_stands_for_only_those() {
+    for name in ["eve", "eve:pw", &digest_id("eve", "pw")] {
+        let (server, zk) = in_memory();
+        zk.ok(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} create /a --acl auth::cdrwa"));
+
+        zk.ok(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} acl remove /a auth:{name}:w"));
+
+        assert_eq!(acl_of(&server, "/a"), [full_access_for("bob"), format!("{}:cdra", id_of("eve"))]);
+    }
+}
+
+#[test]
+fn an_auth_entry_may_name_the_own_sasl_user() {
+    let server = TestServer::builder().sasl_user("bob", "pw").start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    let as_bob = |line: &str| zk.run(&format!("--sasl digest-md5:bob:pw {line}"));
+    as_bob("create /a --acl auth::ra").ok();
+
+    as_bob("acl add /a auth:bob:w auth:bob:pw:c").ok();
+    as_bob("acl add /a auth:eve:d").fails(exit::USAGE, &["zk digest"]);
+
+    assert_eq!(acl_of(&server, "/a"), ["sasl:bob:crwa"]);
+}
+
+#[test]
+fn a_removal_warns_only_if_no_node_has_a_matching_entry() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok("create /a/b --acl world:anyone:ra,ip:10.0.0.1:r");
+
+    for line in ["/a ip:10.0.0.1:r", "-R /a ip:10.0.0.1:w", "-Rn /a ip:10.0.0.2:r"] {
+        zk.run(&format!("acl remove {line}")).warns(&["warning: /a: no entry matches"]);
+    }
+    zk.ok("acl remove -R /a ip:10.0.0.1:r");
+    zk.ok("acl add -R /a world:anyone:r");
+}
+
+fn start_keeper(version: Version) -> (TestServer, Zk) {
+    let keeper = TestServer::builder().version(version).super_digest(&digest_id("super", "test")).start().unwrap();
+    let zk = Zk::on(keeper.connect_string());
+    (keeper, zk)
+}
+
+#[test]
+fn an_acl_whose_open_entry_keeper_would_drop_is_refused_before_the_first_write() {
+    let eve = format!("{}:r", id_of("eve"));
+    for version in [Version::Keeper, Version::Keeper26] {
+        let (keeper, zk) = start_keeper(version);
+        zk.ok(&format!("{AUTH_AS_BOB} create /t --acl auth::cdrwa"));
+        zk.ok(&format!("{AUTH_AS_BOB} create /t/open --acl world:anyone:cdrwa"));
+        let before = keeper.dump("/");
+
+        // The super user passes every ACL, so no trial can show that an entry is dropped.
+        for credentials in [AUTH_AS_BOB, AUTH_AS_SUPER] {
+            for command in ["add -R /t", "add -Rn /t", "add /t/open", "set -R /t world:anyone:cdrwa"] {
+                zk.run(&format!("{credentials} acl {command} {eve}"))
+                    .fails(exit::ERROR, &["drops world:anyone:cdrwa", "nothing was changed"]);
+            }
+        }
+
+        assert_eq!(keeper.dump("/"), before);
+        zk.ok(&format!("{AUTH_AS_BOB} acl add /t {eve}"));
+    }
+}
+
+#[test]
+fn the_super_user_can_add_an_entry_to_an_open_node_of_zookeeper() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    zk.ok("create /a");
+
+    zk.ok(&format!("{AUTH_AS_SUPER} acl add /a ip:10.0.0.1:r"));
+
+    assert_eq!(acl_of(&server, "/a"), ["world:anyone:cdrwa", "ip:10.0.0.1:r"]);
+}
+
+#[test]
+fn an_open_node_that_appears_on_keeper_after_the_check_stays_open() {
+    let (keeper, zk) = start_keeper(Version::Keeper26);
+    zk.ok(&format!("{AUTH_AS_BOB} create /t --acl auth::cdrwa"));
+    let mut late_node = Some(format!("{AUTH_AS_BOB} create /t/open --acl world:anyone:cdrwa"));
+    // The trials follow the walk of the check.
+    let proxy = proxy_with_reply_hook(keeper.address(), move |op| {
+        if let Some(line) = late_node.take_if(|_| op == OpCode::Multi) {
+            zk.ok(&line);
+        }
+        ReplyAction::Forward
+    });
+
+    Zk::on(proxy.address().to_string())
+        .run(&format!("{AUTH_AS_BOB} acl add -R /t {}:r", id_of("eve")))
+        .fails(exit::ERROR, &["/t/open: ClickHouse Keeper", "1 nodes have the new ACL"]);
+
+    assert_eq!(keeper.node("/t/open").unwrap().stat.aversion, 0);
+}
+
+#[test]
+fn world_entries_with_fewer_permissions_are_dropped_only_by_the_old_keeper() {
+    for (version, is_dropped) in [(Version::Keeper, true), (Version::Keeper26, false)] {
+        let (_keeper, zk) = start_keeper(version);
+        zk.ok(&format!("{AUTH_AS_BOB} create /a --acl auth::cdrwa"));
+        for perms in ["r", "w", "c", "da", "cdra", "cdrw"] {
+            let warnings = stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} acl add -n /a world:anyone:{perms}")));
+
+            assert_eq!(warnings.contains("the server drops"), is_dropped, "{version:?} {perms}: {warnings}");
+        }
+    }
+}
+
+#[test]
+fn one_node_of_each_new_acl_is_written_before_the_others() {
+    const TENANTS: usize = 3;
+    let server = Arc::new(TestServer::start().unwrap());
+    let zk = Zk::on(server.connect_string());
+    for tenant in 0..TENANTS {
+        let acl = format!("--acl world:anyone:cdrwa,ip:10.0.0.{tenant}:r");
+        let lines = ["", "/a", "/b"].map(|child| format!("create /t{tenant}{child} {acl}\n"));
+        zk.run_with_stdin("shell", lines.concat()).ok();
+    }
+    // How many tenants have an edited node after each write.
+    let (sender, counts) = std::sync::mpsc::channel();
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        let is_edited = |tenant: &usize| server.dump(&format!("/t{tenant}")).iter().any(|node| node.stat.aversion > 0);
+        if op == OpCode::SetAcl {
+            sender.send((0..TENANTS).filter(is_edited).count()).unwrap();
+        }
+        ReplyAction::Forward
+    });
+
+    let edited = Zk::on(proxy.address().to_string()).run("--json acl add -R / ip:10.0.1.1:r");
+
+    // The root has a fourth ACL, and its turn comes first.
+    assert_eq!(json_lines(edited.stdout_text())[0]["set"], 10, "{edited}");
+    assert_eq!(Vec::from_iter(counts.try_iter()), [0, 1, 2, 3, 3, 3, 3, 3, 3, 3]);
+}
+
+#[test]
+fn a_removal_that_locks_the_command_out_reaches_all_nodes_of_different_acls() {
+    on_each_server("acl-edit-samples", |zk| {
+        let bob = full_access_for("bob");
+        for (path, other) in [("/t", "ann"), ("/t/a", "eve"), ("/t/b", "eve")] {
+            zk.ok(&format!("{AUTH_AS_BOB} create {path} --acl {bob},{}", full_access_for(other)));
+        }
+
+        zk.run(&format!("{AUTH_AS_BOB} --json acl remove -R /t {bob}")).exits_with(
+            0,
+            "{\"path\":\"/t\",\"set\":3}\n",
+            &["need to undo it"],
+        );
+    });
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn nodes_whose_acls_exclude_the_importer_are_imported_in_any_order() {
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
     let export = export_of_secret_nodes(&paths.collect::<Vec<_>>());
     let import = |zk: &Zk| {
-        zk.run_with_stdin(&format!("{AUTH_AS_EVE} import /t"), export.clone()).ok();
+        zk.run_with_stdin(&format!("{AUTH_AS_EVE} import /t"), export.clone()).warns(&["need to undo it"]);
 
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --acl /t"))).unwrap();
         // The other five are `/`, `/a`, `/b`, `/a/x` and `/a/x/y`.
@@ -66,7 +66,7 @@ fn the_scheme_auth_means_only_the_credentials_of_the_command() {
         // ACL of `/t/a` would name that identity too.
         let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
-        zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();
+        zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).warns(&["need to undo it"]);
 
         assert_eq!(zk.ok("--auth digest:eve:pw acl get /t/a").trim(), full_access_for("eve"));
     });
@@ -104,7 +104,7 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     let export =
         |data, owner| json!([{ "path": "/", "data": data, "acl": [full_access_for(owner), full_access_for("app")] }]);
     // This needs no credentials: a create depends only on the parent's ACL.
-    zk.run_with_stdin("import /t", export("old", "bob").to_string()).ok();
+    zk.run_with_stdin("import /t", export("old", "bob").to_string()).warns(&["need to undo it"]);
     let server = Arc::new(server);
     let app = full_access_for("app");
     let server_in_hook = server.clone();
@@ -118,7 +118,7 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     });
 
     let line = format!("{AUTH_AS_BOB} import --overwrite /t");
-    Zk::on(proxy.connect_string()).run_with_stdin(&line, export("new", "eve").to_string()).ok();
+    Zk::on(proxy.connect_string()).run_with_stdin(&line, export("new", "eve").to_string()).warns(&["need to undo it"]);
 
     assert_eq!(acl_of(&server, "/t"), [full_access_for("eve"), full_access_for("app")]);
 }
@@ -148,7 +148,7 @@ fn the_example_in_the_help_keeps_nodes_protected() {
     let (arguments, _output_file) = example.split_once('>').unwrap();
 
     let export = zk.ok(&format!("{AUTH_AS_BOB} export {arguments}"));
-    zk.run_with_stdin("import /copy", export).ok();
+    zk.run_with_stdin("import /copy", export).warns(&["need to undo it"]);
 
     zk.run("get /copy").fails(exit::NO_AUTH, &[]);
 }

@@ -186,7 +186,7 @@ fn an_export_names_the_options_that_its_import_needs() {
     ] {
         let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
 
-        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.stdout_text()).ok();
+        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.stdout_text()).ok_but_for_lockout();
         assert!(stderr_of_success(exported).contains(option), "{path}");
     }
 }
@@ -286,7 +286,7 @@ fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
 
         let stderr = import_as_eve_skipping_counter(&server, &zk, &export);
 
-        assert!(!stderr.starts_with("zk: warning: ") && !stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
+        assert!(!stderr.contains("finishing it later") && !stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
         stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export));
         assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/ --acl {OPEN}")), "/t/log/0000000020\n");
     }
@@ -305,4 +305,34 @@ fn import_warns_if_an_existing_acl_blocks_a_second_run() {
         exit::COUNTER_SKIPPED,
         &["zk: warning: /t: ", "20 and credentials with the permissions \"c\" and \"d\""],
     );
+}
+
+#[test]
+fn an_import_warns_if_it_restores_acls_that_lock_the_caller_out() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{AUTH_AS_EVE} create /t --acl auth::cdrwa"));
+    zk.ok(&format!("{AUTH_AS_EVE} create /t/a --acl auth::cdrwa"));
+    let backup = zk.ok(&format!("{AUTH_AS_EVE} export --acl /t"));
+    zk.run(&format!("{AUTH_AS_EVE} acl set -R /t {}", full_access_for("bob"))).warns(&["need to undo it"]);
+    let import = |line: &str| zk.run_with_stdin(line, backup.as_str());
+
+    for (options, path) in [("--overwrite --dry-run", "/t"), ("--overwrite", "/t"), ("", "/new")] {
+        let warnings = stderr_of_success(import(&format!("{AUTH_AS_BOB} import {options} {path}")));
+
+        for part in [&format!("warning: in the new ACL of {path},"), "need to undo it", "1 other node"] {
+            assert!(warnings.contains(part), "{options}: {warnings}");
+        }
+    }
+    import(&format!("{AUTH_AS_EVE} import /own")).ok();
+    import(&format!("{AUTH_AS_BOB} import --no-acl /open")).ok();
+}
+
+#[test]
+fn an_import_without_credentials_finishes_a_restricted_parent_on_keeper() {
+    let keeper = TestServer::builder().version(Version::Keeper26).start().unwrap();
+    let nodes = json!([{ "path": "/", "acl": ["world:anyone:ra"] }, { "path": "/a", "acl": ["world:anyone:ra"] }]);
+
+    Zk::on(keeper.connect_string()).run_with_stdin("import /t", nodes.to_string()).ok();
+
+    assert_eq!([acl_of(&keeper, "/t"), acl_of(&keeper, "/t/a")], [["world:anyone:ra"]; 2]);
 }

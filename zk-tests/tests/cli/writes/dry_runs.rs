@@ -103,3 +103,19 @@ fn a_dry_run_mentions_the_prompt_without_asking() {
     assert!(shown.contains("zk asks") && shown.contains("/t/a") && !shown.contains("Go on?"), "{shown}");
     assert!(server.get("/t/a").is_some());
 }
+
+#[test]
+fn a_dry_upload_compares_auth_entries_by_the_ids_that_they_stand_for() {
+    on_each_server("dry-auth", |zk| {
+        let folder = crate::server_files::empty_folder("dry-auth");
+        fs::write(folder.join("a"), "1").unwrap();
+        let upload = |options: &str| zk.ok(&format!("upload {options} {} /t", folder.display()));
+        upload(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} --acl auth::cdrwa"));
+        let changes = |options: &str| upload(&format!("--overwrite --dry-run {options}")).lines().count();
+
+        assert_eq!(changes(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} --acl auth::cdrwa")), 0);
+        assert_eq!(changes(&format!("{AUTH_AS_EVE} {AUTH_AS_BOB} --acl auth::cdrwa")), 0);
+        assert_eq!(changes(&format!("{AUTH_AS_BOB} --acl auth::cdrwa")), 2);
+        assert_eq!(changes(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} --acl auth::ra")), 2);
+    });
+}
