@@ -4,7 +4,11 @@
 //! into use in between, its key is missing. That is usually harmless: the replay adds the ACL
 //! again, often under the same key. But since 3.8.4 and 3.9.2, a server stops if it replays a write
 //! to a node, or the create or delete of its child, while that node's key is missing
-//! (ZOOKEEPER-4846). So this module follows a server's keys through the replay.
+//! (ZOOKEEPER-4846). The replay can also leave a node with a missing key, or with that of another
+//! ACL (ZOOKEEPER-4689). So this module follows a server's keys through the replay.
+//!
+//! A server that has started with a missing key writes it into all later snapshots. The node's ACL
+//! is then in none of the files that a server reads.
 
 use std::{collections::HashMap, path::Path, sync::Arc};
 
@@ -17,6 +21,7 @@ use super::file::read_snapshot_items;
 use crate::{
     failure::{Exit, Failure},
     note::note,
+    text::and_others,
 };
 
 const ADVICE: &str = "remove this snapshot from the copy, so that servers use the one before, and check again";
@@ -78,26 +83,35 @@ impl AclCheck {
         }
     }
 
-    /// Fails if a current server would not start. Warns if an older one would not, or if a server
-    /// would end with other ACLs than those of the replayed `tree`.
+    /// Fails if a current server would not start, or would not restore the ACL of each node of the
+    /// replayed `tree`. Warns if only an older server would fail so.
     pub(super) fn finish(self, snapshot: &Path, tree: &Tree) -> Result<(), Failure> {
-        if let Some(node) = &self.current.stopped_at {
-            let message =
-                format!("the snapshot lacks the ACL of {node}, so servers since 3.8.4 and 3.9.2 do not start");
-            return Err(Failure::new(Exit::Other, message).with_note(ADVICE).about(snapshot.display()));
+        if let Some(problem) = self.problem_of_current_servers(tree) {
+            return Err(Failure::new(Exit::Other, problem).with_note(ADVICE).about(snapshot.display()));
         }
-        let (node, effect) = if let Some(node) = self.current.node_with_wrong_acl(tree) {
-            (node, "servers would not restore it")
-        } else if let Some(node) = self.older.stopped_at.as_ref().or_else(|| self.older.node_with_wrong_acl(tree)) {
-            (node, "servers before 3.8.5 and 3.9.4 may not start, or not restore it")
-        } else {
-            return Ok(());
-        };
-        note(format_args!(
-            "zk: warning: {}: the snapshot lacks the ACL of {node}, so {effect}: {ADVICE}",
-            snapshot.display()
-        ));
+        if let Some(node) = self.older.stopped_at.as_ref().or_else(|| self.older.node_with_wrong_acl(tree)) {
+            note(format_args!(
+                "zk: warning: {}: the snapshot lacks the ACL of {node}, so servers before 3.8.5 and 3.9.4 may not \
+                 start, or not restore it: {ADVICE}",
+                snapshot.display()
+            ));
+        }
         Ok(())
+    }
+
+    fn problem_of_current_servers(&self, tree: &Tree) -> Option<String> {
+        if let Some(node) = &self.current.stopped_at {
+            return Some(format!(
+                "the snapshot lacks the ACL of {node}, so servers since 3.8.4 and 3.9.2 do not start"
+            ));
+        }
+        let mut without_acl = tree.nodes().filter(|(_, node)| node.acl.is_none());
+        if let Some((node, _)) = without_acl.next() {
+            let others = and_others(without_acl.count());
+            return Some(format!("the snapshot lacks the ACL of {node}, and no later transaction sets it{others}"));
+        }
+        let node = self.current.node_with_wrong_acl(tree)?;
+        Some(format!("the snapshot lacks an ACL, so servers would not restore that of {node}"))
     }
 }
 

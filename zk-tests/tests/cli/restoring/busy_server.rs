@@ -1,5 +1,6 @@
 //! `snapshot --check` on what a busy server leaves: missing ACLs, failed requests, large records.
 
+use zk_proto::acl::Perms;
 use zk_testing::ensemble::{Builder, Server};
 
 use super::check::{assert_verdict, changed_copy, changed_copy_of, start_from};
@@ -69,6 +70,52 @@ fn a_missing_acl_is_reported_only_if_the_replay_needs_it() {
                 outcome.fails(exit::ERROR, &["snapshot.7: ", "lacks the ACL of /app/job", "remove this snapshot"]);
             }
         }
+    }
+}
+
+/// Encodes a transaction that sets an ACL with one entry, for all clients.
+fn set_world_acl(path: &str, perms: Perms, version: i32) -> Vec<u8> {
+    let number = |value: i32| value.to_be_bytes().to_vec();
+    let acl = [number(1), number(perms.0), with_length(b"world"), with_length(b"anyone")].concat();
+    [with_length(path.as_bytes()), acl, number(version)].concat()
+}
+
+/// Returns files from which a server starts, but without the ACL of the returned node.
+pub(crate) fn copies_that_lose_an_acl(name: &str) -> [(String, &'static str); 2] {
+    // The snapshot lacks the ACL of `/app/job`, and the replay begins after that node's create.
+    let [never_set, freed] = ["never-set", "freed"]
+        .map(|case| changed_copy_of(MISSING_ACL, &format!("{name}-{case}"), "mv snapshot.7 snapshot.b"));
+    // The second new ACL of `/app/kept` gets the missing key. The server frees that key again when
+    // it replaces the ACL of `/app/job`.
+    let changes =
+        [("/app/kept", Perms::ADMIN, 1), ("/app/kept", Perms::READ | Perms::ADMIN, 2), ("/app/job", Perms::WRITE, 1)];
+    for (zxid, (path, perms, version)) in (0xf..).zip(changes) {
+        add_log(&freed, zxid, 0, OpCode::SetAcl, &set_world_acl(path, perms, version));
+    }
+    [(never_set, "/app/job"), (freed, "/app/kept")]
+}
+
+#[test]
+fn files_from_which_a_server_loses_an_acl_are_refused_until_that_snapshot_is_removed() {
+    for (copy, node) in copies_that_lose_an_acl("lost-acl") {
+        check(&copy).fails(exit::ERROR, &["snapshot.b: the snapshot lacks", node, "remove this snapshot"]);
+
+        fs::remove_file(format!("{copy}/snapshot.b")).unwrap();
+        check(&copy).ok();
+    }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_real_server_loses_these_acls_until_that_snapshot_is_removed() {
+    let server = Builder::new().start().unwrap();
+    server.kill().unwrap();
+    for (copy, node) in copies_that_lose_an_acl("real-lost-acl") {
+        let read = || run_on_copy(&server, &copy, &format!("get {node}")).unwrap().code;
+        assert_ne!(read(), Some(0), "{copy}");
+
+        fs::remove_file(format!("{copy}/snapshot.b")).unwrap();
+        assert_eq!(read(), Some(0), "{copy}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Backups of a server's files: `snapshot --check`, and the steps of `docs/backups.md`.
 
-mod busy_server;
+pub(crate) mod busy_server;
 mod check;
 mod exhausted_counter;
 mod runbook;
