@@ -11,7 +11,7 @@ use zk_proto::{
     admin::{LIMIT_BYTES, Word},
     tls::{
         Tls,
-        rustls::{ClientConnection, StreamOwned, pki_types::CertificateDer},
+        rustls::{self, ClientConnection, StreamOwned, pki_types::CertificateDer},
     },
 };
 
@@ -79,10 +79,27 @@ impl ServerConnection {
 
     /// Sends a four-letter word, and reads until the server closes the connection.
     pub(crate) fn query(mut self, word: Word) -> io::Result<Vec<u8>> {
+        self.send(word)?;
+        self.receive()
+    }
+
+    pub(crate) fn send(&mut self, word: Word) -> io::Result<()> {
         set_timeouts(self.socket(), self.deadline)?;
         let stream = self.stream();
         stream.write_all(word.request())?;
-        stream.flush()?;
+        stream.flush()
+    }
+
+    /// Returns the first byte that the server has sent, without consuming it. Returns `None` if the
+    /// connection ends without one, or if none arrives within `limit`.
+    pub(crate) fn peek(&self, limit: Duration) -> Option<u8> {
+        set_timeouts(self.socket(), self.deadline.min(Instant::now() + limit)).ok()?;
+        let mut first = [0];
+        matches!(self.socket().peek(&mut first), Ok(1)).then_some(first[0])
+    }
+
+    /// Reads until the server closes the connection.
+    pub(crate) fn receive(mut self) -> io::Result<Vec<u8>> {
         let mut received = Vec::new();
         let mut chunk = [0; 16 * 1024];
         loop {
@@ -117,6 +134,13 @@ impl ServerConnection {
             Stream::Tls(stream) => stream,
         }
     }
+}
+
+/// Returns whether an error of [`ServerConnection::open`] shows that the server speaks TLS. A plain
+/// port closes the connection instead, or sends something that is no TLS record.
+pub(crate) fn is_tls_failure(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    cause.is_some_and(|cause| !matches!(cause, rustls::Error::InvalidMessage(_)))
 }
 
 trait ReadWrite: Read + Write {}

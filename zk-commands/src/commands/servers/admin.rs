@@ -1,8 +1,11 @@
 //! Sends a four-letter word to every server of the connect string.
 //!
 //! `Admin` implements `zk admin ruok`, and `WordCommand` parses the shorthand `zk ruok`.
+//!
+//! Monitors often send words to a plain port, although their settings turn on TLS for sessions. So
+//! for a server without `tls://` or `tcp://`, the port decides: see `Query::on_either_port`.
 
-use std::{thread, time::Duration};
+use std::{io, thread, time::Duration};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, builder::PossibleValue};
 use serde_json::{Map, Value, json};
@@ -10,14 +13,22 @@ use zk_proto::{
     ConnectString, Security, Server,
     admin::{Answer, Connection, Status, Word},
     client::Error,
+    tls::Tls,
 };
 
 use crate::{
-    connection::ServerConnection,
+    connection::{ServerConnection, is_tls_failure},
     failure::{Exit, Failure, result_after_printing},
     options::Options,
     output::Output,
 };
+
+/// How long a port may be silent before TLS is tried too. A TLS port waits for more than four
+/// bytes. A plain port that takes longer only gets a needless connection.
+const TLS_DELAY: Duration = Duration::from_millis(100);
+
+/// The first byte of an alert, with which a TLS port may answer plain text.
+const TLS_ALERT: u8 = 21;
 
 /// Send a four-letter word to every server of the connect string
 ///
@@ -27,6 +38,9 @@ use crate::{
 ///
 /// Servers answer only words that their configuration allows (4lw.commands.whitelist), by default
 /// only srvr.
+///
+/// If TLS is configured, the word works on a TLS port and on a plain one. Write tls://HOST:PORT or
+/// tcp://HOST:PORT to allow only one of the two.
 #[derive(Args, Debug)]
 pub(crate) struct Admin {
     #[arg(value_parser = WordParser)]
@@ -103,14 +117,13 @@ impl Admin {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let connect: ConnectString = options.servers().parse().map_err(|error| Failure::from(Error::from(error)))?;
         let servers: Vec<&Server> = connect.servers.iter().collect();
-        if let Some(server) = servers.iter().find(|server| server.security == Security::Tls) {
-            let message =
-                "four-letter words need a connection without TLS: name the server's plain-text port, without tls://";
-            return Err(Failure::usage(message).about(server));
-        }
+        let tls = match servers.iter().find(|server| server.security == Security::Tls) {
+            Some(server) => Some(required_tls(options, server)?),
+            None => None,
+        };
         let mut output = Output::new(options);
         let mut last_failure = None;
-        let answers = query_all(&servers, self.word, options.timeout());
+        let answers = Query { word: self.word, options, tls }.on_all(&servers);
         let prefix_with_server = servers.len() > 1;
         let mut printed = Ok(());
         for (server, answer) in servers.iter().zip(answers) {
@@ -141,23 +154,87 @@ impl Admin {
     }
 }
 
-/// Queries the servers in parallel, so that those that are down time out together.
-fn query_all(servers: &[&Server], word: Word, timeout: Duration) -> Vec<Result<String, Failure>> {
-    thread::scope(|scope| {
-        let threads: Vec<_> = servers.iter().map(|&server| scope.spawn(move || query(server, word, timeout))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("the thread does not panic")).collect()
-    })
+/// Loads the TLS files for a server that is written as `tls://`.
+fn required_tls(options: &Options, server: &Server) -> Result<Tls, Failure> {
+    let message = "this server requires TLS: add --tls or --tls-ca FILE, or name its plain-text port, without tls://";
+    load_tls(options)?.ok_or_else(|| Failure::usage(message).about(server))
 }
 
-fn query(server: &Server, word: Word, timeout: Duration) -> Result<String, Failure> {
-    let received = ServerConnection::open(server, None, timeout)
-        .and_then(|connection| connection.query(word))
-        .map_err(|error| Failure::new(Exit::Connection, error))?;
-    // The server may have refused the word, for example because it is not on the whitelist.
-    match word.text(&received) {
-        Ok(text) => Ok(text.to_string()),
-        Err(why) => Err(Failure::new(Exit::Other, format_args!("{word}: {why}"))),
+fn load_tls(options: &Options) -> Result<Option<Tls>, Failure> {
+    Ok(options.tls()?.build()?)
+}
+
+/// A word, and the settings with which to send it.
+struct Query<'a> {
+    word: Word,
+    options: &'a Options,
+    /// Set if any server is written as `tls://`. Otherwise the files are loaded only for a port
+    /// that is silent, so that a plain port works even if they are unusable.
+    tls: Option<Tls>,
+}
+
+impl Query<'_> {
+    /// Queries the servers in parallel, so that those that are down time out together.
+    fn on_all(&self, servers: &[&Server]) -> Vec<Result<String, Failure>> {
+        thread::scope(|scope| {
+            let threads: Vec<_> = servers.iter().map(|&server| scope.spawn(move || self.on_one(server))).collect();
+            threads.into_iter().map(|thread| thread.join().expect("the thread does not panic")).collect()
+        })
     }
+
+    fn on_one(&self, server: &Server) -> Result<String, Failure> {
+        let tls = match server.security {
+            Security::Tls => self.tls.as_ref(),
+            Security::Plain => None,
+            _ => return self.on_either_port(server),
+        };
+        self.text(self.open(server, tls).and_then(|connection| connection.query(self.word)))
+    }
+
+    /// Sends the word in plain text. If no answer begins within [`TLS_DELAY`], and TLS is
+    /// configured, also sends it over TLS.
+    ///
+    /// Plain text comes first, because a plain port takes the start of a TLS handshake for the
+    /// length of a request of 369 MB. It logs a warning, or even waits for that request.
+    fn on_either_port(&self, server: &Server) -> Result<String, Failure> {
+        let mut plain = self.open(server, None).map_err(connection_failure)?;
+        plain.send(self.word).map_err(connection_failure)?;
+        let has_plain_answer = |limit| plain.peek(limit).is_some_and(|first| first != TLS_ALERT);
+        if has_plain_answer(TLS_DELAY) {
+            return self.text(plain.receive());
+        }
+        let tls = match self.tls.clone().map_or_else(|| load_tls(self.options), |tls| Ok(Some(tls))) {
+            Ok(Some(tls)) => tls,
+            Ok(None) => return self.text(plain.receive()),
+            // The port may be plain and slow.
+            Err(_) if has_plain_answer(self.options.timeout()) => return self.text(plain.receive()),
+            Err(failure) => return Err(failure),
+        };
+        let over_tls = match self.open(server, Some(&tls)) {
+            Ok(connection) => self.text(connection.query(self.word)),
+            Err(error) if is_tls_failure(&error) => Err(connection_failure(error)),
+            Err(_) => return self.text(plain.receive()),
+        };
+        // With `client.portUnification`, a port serves both, and may refuse only TLS.
+        if over_tls.is_err() && has_plain_answer(TLS_DELAY) { self.text(plain.receive()) } else { over_tls }
+    }
+
+    fn open(&self, server: &Server, tls: Option<&Tls>) -> io::Result<ServerConnection> {
+        ServerConnection::open(server, tls, self.options.timeout())
+    }
+
+    fn text(&self, received: io::Result<Vec<u8>>) -> Result<String, Failure> {
+        let received = received.map_err(connection_failure)?;
+        // The server may have refused the word, for example because it is not on the whitelist.
+        match self.word.text(&received) {
+            Ok(text) => Ok(text.to_string()),
+            Err(why) => Err(Failure::new(Exit::Other, format_args!("{}: {why}", self.word))),
+        }
+    }
+}
+
+fn connection_failure(error: io::Error) -> Failure {
+    Failure::new(Exit::Connection, error)
 }
 
 /// Converts a server's answer for `--json`.

@@ -122,6 +122,68 @@ fn a_refused_four_letter_word_names_the_setting_to_change() {
     );
 }
 
+/// Runs a command line, and checks that it has not waited for its timeout.
+#[track_caller]
+fn run_promptly(servers: &str, line: &str) -> Outcome {
+    let start = std::time::Instant::now();
+    let outcome = Zk::on(servers).run(&format!("--timeout 60s {line}"));
+    assert!(start.elapsed() < Duration::from_secs(50), "{line}: {outcome}");
+    outcome
+}
+
+/// Checks the words on both ports. `authority` has issued the certificate of the TLS port.
+fn assert_words_work_with_tls(name: &str, authority: &Authority, plain: &str, secure: &str) {
+    let ca = temp_file(&format!("{name}-ca.pem"), authority.pem().as_bytes());
+    let other_ca = temp_file(&format!("{name}-other.pem"), Authority::new("another").pem().as_bytes());
+    let keys = temp_file(&format!("{name}-keys.pem"), authority.issue(["a client"]).key_store().as_bytes());
+    let ruok = |servers: &str, ca: &str| run_promptly(servers, &format!("--tls-ca {ca} --tls-key-store {keys} ruok"));
+
+    for server in [plain, secure, &format!("tcp://{plain}"), &format!("tls://{secure}")] {
+        assert_eq!(ruok(server, &ca).ok(), "imok\n", "{server}");
+    }
+    assert_eq!(ruok(&format!("{plain},{secure}"), &ca).ok(), format!("{plain}\timok\n{secure}\timok\n"));
+    assert_eq!(ruok(plain, "/no/such/file").ok(), "imok\n");
+    ruok(secure, &other_ca).fails(exit::CONNECTION, &["UnknownIssuer"]);
+    ruok(&format!("tls://{plain}"), &ca).fails(exit::CONNECTION, &[]);
+}
+
+#[test]
+fn with_tls_configured_words_work_on_a_tls_port_and_on_a_plain_one() {
+    let authority = Authority::new("an authority");
+    let plain = TestServer::start().unwrap();
+    let secure = TestServer::builder().mutual_tls(&authority.issue(["127.0.0.1"]), &authority.pem()).start().unwrap();
+
+    assert_words_work_with_tls("words", &authority, &plain.connect_string(), &secure.connect_string());
+}
+
+#[test]
+#[ignore = "nightly"]
+fn with_tls_configured_words_work_on_both_ports_of_a_real_server() {
+    let authority = Authority::new("an authority");
+    let keys = temp_file("real-words-server.pem", authority.issue(["127.0.0.1"]).key_store().as_bytes());
+    let trusted = temp_file("real-words-trusted.pem", authority.pem().as_bytes());
+    let server = zk_testing::ensemble::Builder::new().tls(keys, trusted).start().unwrap();
+    let secure = server.secure_address().unwrap().to_string();
+
+    assert_words_work_with_tls("real-words", &authority, &server.connect_string(), &secure);
+}
+
+#[test]
+fn with_tls_configured_a_slow_plain_port_is_heard() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let ca = temp_file("slow-words-ca.pem", Authority::new("an authority").pem().as_bytes());
+    // The port answers only after it has refused the TLS handshake.
+    thread::spawn(move || {
+        let (mut plain, _) = listener.accept().unwrap();
+        drop(listener.accept().unwrap());
+        plain.read_exact(&mut [0; 4]).unwrap();
+        plain.write_all(b"imok").unwrap();
+    });
+
+    assert_eq!(run_promptly(&address, &format!("--tls-ca {ca} ruok")).ok(), "imok\n");
+}
+
 #[test]
 fn config_prints_the_same_configuration_as_text_and_as_json() {
     on_each_server_without_chroot(|zk| {

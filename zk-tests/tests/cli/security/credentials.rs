@@ -31,7 +31,6 @@ fn tls_uses_the_given_files() {
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
     // `tls://` needs the TLS options.
     by_scheme.run("--timeout 300ms get /a").fails(exit::CONNECTION, &["not configured for it"]);
-    // `zk` sends four-letter words only in plain text, so it always refuses `tls://` for them.
     by_scheme.run("ruok").fails(exit::USAGE, &["plain-text port", "tls://127.0.0.1"]);
 }
 
