@@ -127,6 +127,13 @@ impl Output {
         Ok(())
     }
 
+    /// Prints a node's data as [`data`](Self::data) does, and always ends the line.
+    pub(crate) fn data_line(&mut self, data: &[u8]) -> Result<(), Failure> {
+        self.data(data)?;
+        let is_ended = data.ends_with(b"\n") || (self.is_terminal && !data.is_empty());
+        if is_ended { Ok(()) } else { self.line("") }
+    }
+
     /// Flushes the output. Call this at the end, and before a long wait.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         Ok(self.stdout.flush()?)

@@ -73,6 +73,104 @@ fn watch_reports_a_disconnect_and_an_expiry_and_continues() {
 }
 
 #[test]
+fn with_data_each_event_is_followed_by_the_data_of_its_node() {
+    on_each_server("watch-data", |zk| {
+        let mut watch = zk.start("watch -R --data /a");
+        watch.stderr_line();
+
+        for (line, printed) in [
+            ("create /a one", &["NodeCreated /a", "one"][..]),
+            ("create /a/b", &["NodeCreated /a/b", ""]),
+            ("rm /a/b", &["NodeDeleted /a/b"]),
+            ("set /a \x1b[2J", &["NodeDataChanged /a", "\x1b[2J"]),
+        ] {
+            zk.ok(line);
+
+            assert_eq!(Vec::from_iter(printed.iter().map(|_| watch.stdout_line())), printed);
+        }
+    });
+}
+
+#[test]
+fn with_data_an_event_in_json_has_the_fields_of_get() {
+    let (_server, zk) = in_memory();
+    let mut watch = zk.start("--json watch --data /a");
+    watch.stderr_line();
+
+    zk.run_with_stdin("create /a -", &b"\xff"[..]).ok();
+    let created = json_lines(&watch.stdout_line()).remove(0);
+    let mut expected = zk.json("get /a").remove(0);
+    zk.ok("rm /a");
+    let deleted = json_lines(&watch.stdout_line()).remove(0);
+
+    expected["event"] = "NodeCreated".into();
+    expected["zxid"] = expected["stat"]["czxid"].clone();
+    assert_eq!(created, expected);
+    assert_eq!(deleted, json!({ "event": "NodeDeleted", "path": "/a", "zxid": deleted["zxid"] }));
+    zk.run("watch --data /a -- true").fails(exit::USAGE, &["--data"]);
+}
+
+#[test]
+fn with_data_a_burst_of_changes_ends_on_the_latest_value() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    let mut watch = zk.start("watch --data -n 50 /a");
+    watch.stderr_line();
+
+    zk.run_with_stdin("shell", String::from_iter((1..=50).map(|value| format!("set /a {value}\n")))).ok();
+
+    let lines = Vec::from_iter((0..100).map(|_| watch.stdout_line()));
+    assert_eq!(lines[98..], ["NodeDataChanged /a", "50"]);
+}
+
+#[test]
+fn with_data_a_lost_read_is_repeated() {
+    let (server, zk) = in_memory();
+    let mut watch = zk.start("watch --data /a");
+    watch.stderr_line();
+    server.cut_after(OpCode::GetData);
+
+    zk.ok("create /a one");
+
+    assert_eq!([(); 4].map(|()| watch.stdout_line()), ["NodeCreated /a", "one", "Resync /a", "one"]);
+}
+
+#[test]
+fn with_data_the_changes_that_a_tree_had_during_a_gap_are_printed() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a top");
+    zk.ok("create /a/b old");
+    let mut watch = zk.start("watch -R --data /a");
+    watch.stderr_line();
+
+    watch.signal("STOP");
+    server.expire_sessions();
+    zk.ok("set /a/b new");
+    watch.signal("CONT");
+
+    let mut lines = std::iter::repeat_with(|| watch.stdout_line()).take_while(|line| !line.is_empty());
+    assert!(lines.any(|line| line == "SessionExpired /a"));
+    assert_eq!(Vec::from_iter(lines.take(3)), ["top", "SessionExpired /a/b", "new"]);
+}
+
+#[test]
+fn with_data_a_terminal_gets_escaped_data() {
+    if without_terminal() {
+        return;
+    }
+    let (server, zk) = in_memory();
+    thread::scope(|scope| {
+        let watch = scope.spawn(|| zk.on_terminal("watch --data -n 1 /a"));
+        wait_until(|| !server.watches().is_empty());
+
+        zk.ok("create /a \x1b[2J");
+
+        let shown = watch.join().unwrap().ok();
+        assert!(shown.ends_with("NodeCreated /a\r\n\\u{1b}[2J\r\n"), "{shown:?}");
+    });
+}
+
+#[test]
 fn a_watch_ends_quietly_when_its_output_is_closed() {
     let (_server, zk) = in_memory();
     let mut watch = zk.start("watch /a");
