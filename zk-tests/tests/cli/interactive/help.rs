@@ -37,6 +37,42 @@ fn help_is_the_documentation() {
 }
 
 #[test]
+fn the_short_help_groups_all_commands_and_leaves_the_rest_to_the_long_one() {
+    let zk = Zk::without_server();
+
+    let short = zk.ok("-h");
+
+    assert_eq!(listed_commands(&short), listed_commands(&zk.ok("--help")));
+    assert!(short.lines().count() < 80, "{short}");
+    for part in ["\nTrees:\n  tree ", "\nServers:\n  doctor ", "--servers", "--json", "\"zk --help\""] {
+        assert!(short.contains(part), "{part}: {short}");
+    }
+    for part in ["--tls-crl", "--small-nodes", "ZK_AUTH", "Exit codes"] {
+        assert!(!short.contains(part), "{part}: {short}");
+    }
+    zk.run("").fails(exit::USAGE, &[&short]);
+}
+
+#[test]
+fn a_mistyped_command_suggests_the_one_that_was_meant() {
+    let (_server, zk) = in_memory();
+    for (line, meant) in [
+        ("gte /a", "'get'"),
+        ("sl /", "'ls'"),
+        ("acl delete /a world:anyone:r", "'acl remove'"),
+        ("--json acl --yes rm /a", "'acl remove'"),
+        ("acl gte /a", "'acl get'"),
+    ] {
+        for outcome in [zk.run(line), zk.run_with_stdin("shell", line)] {
+            assert!(!outcome.stderr.contains("zk rm"), "{outcome}");
+            outcome.fails(exit::USAGE, &[meant]);
+        }
+    }
+    assert!(!zk.run("acl deleteall /a").stderr.contains("zk rm"));
+    zk.run("delete /a").fails(exit::USAGE, &["'zk rm'"]);
+}
+
+#[test]
 fn the_help_command_prints_the_same_as_the_help_option() {
     let (_server, zk) = in_memory();
     for command in ["", "import", "acl", "acl set", "mntr"] {
@@ -53,8 +89,8 @@ fn read_cli_docs() -> String {
 }
 
 fn listed_commands(help: &str) -> Vec<&str> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let names: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
+    let lines = help.lines().skip_while(|line| *line != "Nodes:").take_while(|line| *line != "Options:");
+    let names: Vec<&str> = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
     assert!(names.len() > 30 && names.contains(&"mirror"), "{names:?}");
     names
 }
@@ -101,6 +137,28 @@ fn every_command_line_in_the_docs_is_valid() {
         );
     }
     assert!(lines.len() > 15, "too few command lines were found in docs/cli.md");
+}
+
+#[test]
+fn the_tour_of_the_docs_runs_in_order() {
+    let docs = read_cli_docs();
+    let tour = docs.split("```").find_map(|block| block.strip_prefix("sh\n")).unwrap();
+    // The first line names the page's server, and the last one runs until it is interrupted.
+    let [servers, commands @ .., watch] = &Vec::from_iter(tour.lines())[..] else { panic!("{tour}") };
+    assert!(servers.starts_with("export ZK_SERVERS=") && watch.starts_with("zk watch"), "{tour}");
+    on_each_server("docs-tour", |zk| {
+        let zk = Zk::on(format!("{}/app", zk.servers()));
+        let folder = crate::server_files::empty_folder("docs-tour");
+        for line in commands {
+            let mut shell = zk.external_command("sh");
+            let outcome =
+                Outcome::of(shell.args(["-c", line]).env("EDITOR", "true").current_dir(&folder).output().unwrap());
+
+            let has_findings = line.starts_with("zk doctor") && outcome.code == Some(exit::PROBLEMS_FOUND);
+            assert!(outcome.code == Some(0) || has_findings, "{line}: {outcome}");
+            assert!(!line.starts_with("zk find") || outcome.stdout_text() == "/config/db\n", "{line}: {outcome}");
+        }
+    });
 }
 
 #[test]

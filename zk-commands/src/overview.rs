@@ -1,0 +1,124 @@
+//! The help of `zk` itself: the commands by task, and what all of them share.
+
+use clap::Command;
+
+/// The headings of the list of commands. A command that no group names is not listed.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Nodes", &["ls", "get", "stat", "create", "set", "edit", "rm", "multi", "sync"]),
+    ("Trees", &["tree", "find", "du", "ephemerals", "cp", "mv", "diff", "quota"]),
+    ("Files and other ensembles", &["export", "import", "upload", "download", "mirror"]),
+    ("Coordination", &["watch", "wait", "lock", "elect"]),
+    ("Access control", &["acl", "digest", "x509", "whoami"]),
+    ("Servers", &["doctor", "admin", "config", "reconfig", "log", "snapshot"]),
+    ("Shell and help", &["shell", "completion", "help"]),
+];
+
+/// The options that `zk -h` lists.
+const COMMON_OPTIONS: &[&str] = &["help", "version", "servers", "auth-file", "json", "timeout"];
+
+const SHORT_FOOTER: &str = "\
+\"zk help COMMAND\" describes a command. \"zk --help\" adds examples, the other options (such as SASL \
+and TLS), the environment and the exit codes.";
+
+const LONG_FOOTER: &str = "\
+Examples:
+  zk ls /                                list the children of the root
+  zk -s zk1:2181,zk2:2181/app tree /     draw a tree, with /app as the root
+  zk create -p /app/config '{\"a\": 1}'    create a node and missing parents
+  zk get /app/config | jq .a             print its data unchanged
+  zk set --version 3 /app/config -f new  exit code 4 if it has changed since
+  zk watch -R /app                       print changes of a tree, line by line
+  zk lock /locks/backup -- ./backup.sh   run a command on one machine at a time
+  zk export --acl /app > app.json && zk import /copy app.json
+  zk mntr                                the metrics of every server
+  zk doctor                              check every server and list problems
+
+Data is an argument, the contents of a file (-f FILE), or standard input (-). Binary \
+data is printed unchanged to a file or a pipe, and escaped on a terminal.
+
+With --json, each result is a JSON value on its own line. So is each error, on standard error, \
+except for errors in the command line. The field \"data\" contains text; binary data is in the field \
+\"base64\". Zxids and session ids are strings (\"0x1f\").
+
+Environment (an unknown name that looks like a security setting is an error):
+  ZK_SERVERS   as --servers
+  ZK_BALANCED_SERVERS   as --balanced-servers
+  ZK_DEFAULT_ACL   the default ACL of new nodes, such as auth::cdrwa
+  ZK_CONTAINER_ANCESTORS   as --container-ancestors: true or false
+  ZK_COMPATIBLE_WITH_3_4   as --compatible-with-3-4: true or false
+  ZK_AUTH      as --auth, but not visible in the list of processes
+  ZK_SASL      as --sasl, but not visible in the list of processes
+  ZK_JAAS, ZK_CLIENT_CONFIG   as --jaas and --client-config
+  ZK_TLS_CA, ZK_TLS_CERT, ZK_TLS_KEY, ZK_TLS_CRL, ZK_TLS_NAME   as --tls-…
+  ZK_TLS_KEY_STORE, ZK_TLS_KEY_ALIAS, ZK_TLS_TRUST_STORE        the same
+  ZK_TLS, ZK_TLS_ACCEPT_COMMON_NAME                             true or false
+  ZK_TLS_KEY_PASSWORD, ZK_TLS_KEY_STORE_PASSWORD, ZK_TLS_TRUST_STORE_PASSWORD
+               passwords; with _FILE appended, a file that contains one
+An option replaces its variable, and both replace a property of --client-config.
+
+Exit codes:
+  0  success
+  1  any other error
+  2  the command line is wrong, or one of its values is invalid
+  3  the node does not exist
+  4  conflict: the node has another version, exists already, or has children
+  5  permission denied, or the credentials were refused
+  6  no server could be reached, a request timed out, or the session ended
+  7  doctor has found a problem
+  8  import has written all nodes, but has skipped a sequence counter
+lock and elect return the exit code of their command, and have further ones: see their help.
+An interrupted command closes its session and then ends by the signal, which shells show as 130 \
+(Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.";
+
+/// Gives `zk` the help that `zk -h` prints.
+pub(crate) fn short(zk: Command) -> Command {
+    let zk = zk.mut_args(|arg| {
+        let is_common = arg.get_long().is_some_and(|name| COMMON_OPTIONS.contains(&name));
+        if is_common { arg } else { arg.hide(true) }
+    });
+    with_groups(zk).after_help(SHORT_FOOTER)
+}
+
+/// Gives `zk` the help that `zk --help` prints.
+pub(crate) fn long(zk: Command) -> Command {
+    with_groups(zk).after_help(LONG_FOOTER)
+}
+
+/// Replaces clap's list of commands, which can have only one heading.
+fn with_groups(zk: Command) -> Command {
+    let groups: String = GROUPS.iter().map(|(heading, names)| render_group(&zk, heading, names) + "\n").collect();
+    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}{{all-args}}{{after-help}}");
+    zk.mut_subcommands(|command| command.hide(true)).override_usage("zk [OPTIONS] <COMMAND>").help_template(template)
+}
+
+/// Renders a group as the commands of another program, so that clap fits it to the terminal.
+fn render_group(zk: &Command, heading: &'static str, names: &'static [&'static str]) -> String {
+    let about = |name| zk.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
+    let mut group = Command::new("zk")
+        .subcommands(names.iter().map(|name| Command::new(name).about(about(name))))
+        .subcommand_help_heading(heading)
+        .disable_help_flag(true)
+        .disable_help_subcommand(true)
+        .max_term_width(100)
+        .help_template("{all-args}");
+    group.render_help().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn each_visible_command_is_in_one_group() {
+        let zk = crate::args::Cli::command();
+        let mut visible: Vec<_> =
+            zk.get_subcommands().filter(|command| !command.is_hide_set()).map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+
+        assert_eq!(grouped, visible);
+    }
+}
