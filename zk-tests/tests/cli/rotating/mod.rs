@@ -4,6 +4,7 @@
 //! for clients that start later. A `Fleet` also restarts its clients with these settings. The tests
 //! themselves do what the page asks of the servers.
 
+mod failing_checks;
 mod fleet;
 mod page;
 mod procedures;

@@ -19,9 +19,24 @@ impl Step {
         Self(self.0.replace(example, value))
     }
 
+    /// Returns the step with only the checks that end its commands.
+    #[track_caller]
+    pub(super) fn checks(&self) -> Self {
+        let commands = self.block("sh").unwrap();
+        self.with(commands, &commands[commands.find("expect_exit").unwrap()..])
+    }
+
     pub(super) fn first_line(&self) -> &str {
         self.0.lines().next().unwrap()
     }
+}
+
+/// Returns the first code block in this language below a heading, outside the numbered steps.
+#[track_caller]
+pub(super) fn block_below(heading: &str, language: &str) -> &'static str {
+    let (_, rest) = PAGE.split_once(&format!("# {heading}\n")).unwrap();
+    let (_, rest) = rest.split_once(&format!("\n```{language}\n")).unwrap();
+    rest.split_once("```").unwrap().0
 }
 
 /// Returns the steps below a heading. Panics unless there are `N`, so that no step goes untested.

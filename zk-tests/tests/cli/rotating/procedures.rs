@@ -3,6 +3,7 @@
 use zk_testing::ensemble::{Builder, Server};
 
 use super::{
+    failing_checks::assert_check_fails,
     fleet::Fleet,
     page::steps,
     site::{OLD_PASSWORD, Site, Violation},
@@ -92,20 +93,27 @@ fn changing_a_digest_password_needs_each_step() {
 #[test]
 #[ignore = "nightly"]
 fn changing_a_sasl_password_refuses_no_call_and_locks_out_the_old_user() -> Result<(), Violation> {
-    let [add_user, changes @ .., _remove_user] = steps::<7>("Change a SASL password");
+    let [add_user, changes @ .., remove_user] = steps::<7>("Change a SASL password");
     let old_login = "jaas = '/etc/app/old.jaas'";
     let (server, site) = site_with_sasl();
     let mut fleet = Fleet::start(site);
 
     let users = add_user.block("text").unwrap();
+    assert_check_fails(fleet.apply(&add_user), exit::NO_AUTH);
     fs::write(server_file(&server, "jaas.conf"), users).unwrap();
     fleet.restart(&server)?;
+    fleet.apply(&add_user)?;
+    let [_, grant, _, _, revoke] = &changes;
+    assert_check_fails(fleet.apply(&grant.checks()), exit::NO_AUTH);
+    assert_check_fails(fleet.apply(&revoke.checks()), 0);
     fleet.apply_all(&changes)?;
     fleet.check_closed_to(old_login)?;
 
+    assert_check_fails(fleet.apply(&remove_user), 0);
     fs::write(server_file(&server, "jaas.conf"), users.replace(r#"user_app="old-password""#, "")).unwrap();
     fleet.restart(&server)?;
     fleet.check_closed_to(ANONYMOUS)?;
+    fleet.apply(&remove_user)?;
     Zk::on(server.connect_string()).run("--sasl digest-md5:app:old-password ls /").fails(exit::NO_AUTH, &[]);
     Ok(())
 }
@@ -134,7 +142,7 @@ impl TlsFleet {
         let address = server.secure_address().unwrap();
         let mut tls = Self { fleet: Fleet::start(Site::on(&server)), server, server_folder };
         tls.trust(&[authority]);
-        tls.issue("client", "app", authority);
+        tls.fleet.site.issue("client", "app", authority);
 
         let add_port = add_port.with("2281", &address.port().to_string());
         let add_port = add_port.with("/etc/zookeeper", tls.server_folder.to_str().unwrap());
@@ -146,7 +154,7 @@ impl TlsFleet {
         fs::write(file, others + add_port.block("properties").unwrap()).unwrap();
         tls.restart()?;
         let address = address.to_string();
-        tls.fleet.apply(&check_server.with("zk1:2281", &address))?;
+        tls.fleet.apply(&check_server.with("zk1:2281,zk2:2281,zk3:2281", &address))?;
         tls.fleet.apply(&use_port.with("zk1:2281,zk2:2281,zk3:2281", &address))?;
         // The harness needs the plain port, so this only checks that the fleet has left it.
         for client in tls.fleet.clients() {
@@ -159,13 +167,6 @@ impl TlsFleet {
         tls.fleet.deploy()?;
         tls.fleet.site.protect("", CERTIFICATE_OPTIONS);
         Ok(tls)
-    }
-
-    /// Writes `FILE.pem` and `FILE.key`.
-    fn issue(&self, file: &str, common_name: &str, authority: &Authority) {
-        let identity = authority.issue([common_name]);
-        self.fleet.site.write(&format!("{file}.pem"), &identity.certificates);
-        self.fleet.site.write(&format!("{file}.key"), &identity.key);
     }
 
     /// Sets the CAs of the clients and the server.
@@ -183,26 +184,27 @@ impl TlsFleet {
 #[test]
 #[ignore = "nightly"]
 fn clients_follow_a_renewal_and_a_new_ca_without_a_restart() -> Result<(), Violation> {
-    let [_trust_both, _renew, _trust_new] = steps("Replace a CA");
+    let [_trust_both, _renew, _trust_new, check_old_is_refused] = steps("Replace a CA");
     let (old, new) = (Authority::new("old"), Authority::new("new"));
     let mut tls = TlsFleet::turn_on_tls("ca", &old)?;
 
     tls.trust(&[&old, &new]);
     tls.restart()?;
 
-    tls.issue("new", "app", &new);
+    tls.fleet.site.issue("new", "app", &new);
     tls.fleet.apply_all(&steps::<3>("Renew a certificate"))?;
     fs::write(tls.server_folder.join(TlsFleet::KEY_STORE), new.issue(["127.0.0.1"]).key_store()).unwrap();
     tls.restart()?;
+
+    tls.fleet.site.issue("old", "app", &old);
+    assert_check_fails(tls.fleet.apply(&check_old_is_refused), 0);
 
     // The clients can reconnect now only if they have loaded the renewed files.
     tls.trust(&[&new]);
     tls.restart()?;
 
     tls.fleet.check_closed_to(ANONYMOUS)?;
-    tls.issue("old", "app", &old);
-    tls.fleet.site.run(&format!("zk {CERTIFICATE_OPTIONS} get /app/config"))?;
-    assert!(tls.fleet.site.run("zk --tls-cert old.pem --tls-key old.key get /app/config").is_err());
+    tls.fleet.apply(&check_old_is_refused)?;
     Ok(())
 }
 
@@ -212,11 +214,15 @@ fn replacing_a_subject_refuses_no_call_and_locks_out_the_old_one() -> Result<(),
     let authority = Authority::new("root");
     let mut tls = TlsFleet::turn_on_tls("subject", &authority)?;
     let [compare_subjects, _, _] = steps("Renew a certificate");
-    tls.issue("new", "orders", &authority);
+    tls.fleet.site.issue("new", "orders", &authority);
     assert!(tls.fleet.apply(&compare_subjects).is_err());
-    tls.issue("orders", "orders", &authority);
+    tls.fleet.site.issue("orders", "orders", &authority);
 
-    tls.fleet.apply_all(&steps::<5>("Replace a subject"))?;
+    let steps @ [_, grant, _, _, revoke] = &steps("Replace a subject");
+    assert_check_fails(tls.fleet.apply(&grant.checks()), exit::NO_AUTH);
+    assert_check_fails(tls.fleet.apply(&revoke.checks()), 0);
+
+    tls.fleet.apply_all(steps)?;
 
     tls.fleet.check_closed_to(ANONYMOUS)?;
     tls.fleet.check_closed_to(&format!(

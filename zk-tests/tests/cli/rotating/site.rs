@@ -5,7 +5,7 @@ use zk_settings::Settings;
 use zk_testing::ensemble::{Server, shared};
 use zk_tokio::{Error, ErrorCode, Tokio};
 
-use super::page::Step;
+use super::page::{Step, block_below};
 use crate::{prelude::*, server_files::empty_folder};
 
 /// The folder of the clients' files on the page.
@@ -21,6 +21,8 @@ pub(super) enum Violation {
     Refused(String),
     /// A client that must have no access can read this node.
     Readable(String),
+    /// The page's function `expect_exit` has seen another exit code.
+    CheckFailed(String),
     /// A recipe makes no progress.
     Stalled(String),
 }
@@ -48,8 +50,18 @@ impl Site {
         Self::new(shared().connect_string(), format!("{}/app", shared().chroot(name).unwrap()), name)
     }
 
+    /// Creates the open tree `/app` on an in-memory server.
+    pub(super) fn in_memory(server: &TestServer) -> Self {
+        Self::new(server.connect_string(), "/app".into(), &server.port().to_string())
+    }
+
     fn new(address: String, tree: String, name: &str) -> Self {
         Zk::on(&address).ok(&format!("create -p {tree}/config"));
+        Self::without_tree(address, tree, name)
+    }
+
+    /// Creates only the files and settings. `name` names the folder.
+    pub(super) fn without_tree(address: String, tree: String, name: &str) -> Self {
         let site = Self {
             runtime: tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap(),
             // Sessions must outlast a restart of the only server, also on a busy machine.
@@ -69,6 +81,13 @@ impl Site {
     /// Writes a file of the clients or the operator, who share one folder.
     pub(super) fn write(&self, name: &str, line: &str) {
         fs::write(self.folder.join(name), format!("{line}\n")).unwrap();
+    }
+
+    /// Writes `FILE.pem` and `FILE.key`.
+    pub(super) fn issue(&self, file: &str, common_name: &str, authority: &Authority) {
+        let identity = authority.issue([common_name]);
+        self.write(&format!("{file}.pem"), &identity.certificates);
+        self.write(&format!("{file}.key"), &identity.key);
     }
 
     pub(super) fn set_variable(&mut self, name: &'static str, value: &str) {
@@ -98,11 +117,13 @@ impl Site {
 
     pub(super) fn run(&self, commands: &str) -> Result<String, Violation> {
         let mut shell = Zk::on(&self.address).external_command("sh");
-        shell.args(["-uc", &commands.replace(EXAMPLE_FOLDER, ".")]).current_dir(&self.folder).envs(&self.variables);
+        let script = block_below("Check each change", "sh").to_owned() + &commands.replace(EXAMPLE_FOLDER, ".");
+        shell.args(["-uc", &script]).current_dir(&self.folder).envs(&self.variables);
         let outcome = Outcome::of(shell.output().unwrap());
         print!("{}", outcome.stderr);
         match outcome.code {
             Some(0) => Ok(outcome.stdout_text().into()),
+            _ if outcome.stderr.contains("FAILED: ") => Err(Violation::CheckFailed(outcome.stderr)),
             _ => Err(Violation::Refused(format!("{commands}: {outcome}"))),
         }
     }
