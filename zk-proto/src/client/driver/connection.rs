@@ -189,6 +189,15 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         }
     }
 
+    /// Makes the next turn pass the unparsed bytes to the machine again, even without new ones. A
+    /// wrapper can empty a full event queue within `handle_input`, so `wants_input` never shows it.
+    #[inline]
+    pub(super) fn resume_unparsed_input(&mut self) {
+        if let Stage::Open(open) = &mut self.stage {
+            open.is_input_paused |= !open.input.is_empty();
+        }
+    }
+
     /// Returns whether the connection waits for a lookup of DNS SRV records.
     pub(super) fn waits_for_service(&self) -> bool {
         matches!(&self.stage, Stage::Resolving(server) if server.is_service())

@@ -37,6 +37,18 @@ fn a_loop_that_loses_unparsed_input_is_blamed_instead_of_the_server() {
 }
 
 #[test]
+fn a_call_without_bytes_does_not_hide_lost_input() {
+    let (mut pair, frame) = reading();
+
+    for part in [&frame[..50], &[], &frame[50..]] {
+        deliver_in_new_buffer(&mut pair, part);
+    }
+
+    let events = pair.take_events();
+    assert!(events.contains(&"Suspended(Violation(InputLost))".into()), "{events:?}");
+}
+
+#[test]
 fn a_loop_may_copy_its_buffer_or_pass_an_empty_one() {
     let (mut pair, frame) = reading();
 
