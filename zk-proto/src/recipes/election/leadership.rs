@@ -146,7 +146,8 @@ impl Term {
     }
 
     /// Returns an operation that makes a [multi](crate::client::Client::multi) fail if the term's
-    /// node no longer exists.
+    /// node no longer exists. After a [withdrawal](super::Candidate::withdraw), that node stays for
+    /// a while if the work of `lead` is running.
     ///
     /// With a [`node_prefix`](super::LeaderLatch::node_prefix), a later leader's node can have the
     /// same name, and the check would pass. Use

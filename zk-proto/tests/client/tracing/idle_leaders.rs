@@ -101,6 +101,10 @@ fn an_idle_leader_is_counted_in_each_term_until_it_works_or_leaves() {
         env.sleep_ms(2).await;
         assert!(env.client.metrics().to_prometheus().contains("\nzk_idle_leaders 1\n"));
 
+        env.drop_connection().await;
+        env.sleep_ms(1_000).await;
+        assert_eq!(idle_leaders(), 1, "a reconnect must not restart the alert");
+
         env.expire(&env.client);
         env.wait_for_retries().await;
         assert_eq!(idle_leaders(), 0);

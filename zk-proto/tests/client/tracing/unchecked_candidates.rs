@@ -3,8 +3,8 @@
 use super::record_recipes;
 use crate::prelude::*;
 
-const WARNING: &str = "WARN candidate dropped unchecked after `gained`, so the next one leads; keep it in a variable, \
-                       and use `lead` path=\"/app/a\"";
+const WARNING: &str = "WARN candidate dropped unchecked after `gained`, so the next one leads; use `lead`, or keep it \
+                       and check `is_leading` path=\"/app/a\"";
 
 fn campaign(env: &TestEnv) -> Candidate {
     LeaderLatch::new(&env.client, "/a").unwrap().campaign()
