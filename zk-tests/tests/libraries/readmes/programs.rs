@@ -15,7 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Write it, unless another client has written since that read.
     client.set_data(&path, b"done").version(stat.version).await?;
 
-    // Follow its value, also through reconnects and expired sessions.
+    // Follow its latest value, also through reconnects and expired sessions. Quick changes can be
+    // skipped. For data that is not UTF-8, `view.rejected()` has the error.
     let status = SharedValue::new(&client, &path, Utf8)?;
     let mut view = status.ready().await?;
     while view.value().is_none_or(|text| text != "done") {
