@@ -7,7 +7,7 @@
 //! cargo run -q -p zk-tokio --example sync_ensembles
 //! ```
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use tokio::time;
 use zk_testing::TestServer;
@@ -20,7 +20,7 @@ use zk_tokio::{
 /// How many changes are sent at once.
 const BATCH: usize = 32;
 
-/// The pause after a batch that has not had its full effect.
+/// The pause after a batch that has changed nothing.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Makes the target's tree at `root` equal to the source's whenever either changes. Returns only on
@@ -29,8 +29,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
     let original = TreeCache::new(source, root)?;
     let copy = TreeCache::new(target, root)?;
     // Snapshots of the source and the target. `changed(&old)` waits for a newer snapshot.
-    let mut wanted = original.caught_up().await?;
-    let mut present = copy.caught_up().await?;
+    let mut wanted = original.synced().await?;
+    let mut present = copy.synced().await?;
     loop {
         // All changes of a batch are in flight at the same time. Each is a `multi` of its own,
         // which accepts any kind of `Op`, and lets one change fail without affecting the others.
@@ -43,20 +43,21 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
             }
             continue;
         }
-        let mut has_failed = false;
         for change in changes {
-            match change.await {
-                Ok(_) => {}
-                Err(error) if is_recoverable(&error) => has_failed = true,
-                Err(error) => return Err(error),
+            if let Err(error) = change.await {
+                if !is_recoverable(&error) {
+                    return Err(error);
+                }
             }
         }
-        // The cache cannot show a write to a node that it may not read.
-        if has_failed || !present.errors().is_empty() {
+        // Any other view may lack these writes, and the next comparison would repeat them.
+        let written = copy.caught_up().await?;
+        // The cache returns the same view if all writes have failed.
+        if Arc::ptr_eq(&written, &present) {
             time::sleep(RETRY).await;
         }
-        // Any other view may lack these writes, and the next comparison would repeat them.
-        present = copy.caught_up().await?;
+        present = written;
+        wanted = original.snapshot();
     }
 }
 
