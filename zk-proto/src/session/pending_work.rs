@@ -22,11 +22,12 @@ pub(super) struct PendingWork {
 
 impl PendingWork {
     #[inline(always)]
-    pub(super) fn handle_event_taken(&mut self, was_queue_full: bool) {
+    pub(super) fn handle_event_taken(&mut self) {
         self.has_reported_events = false;
-        if was_queue_full {
-            self.may_have_held_input = true;
-        }
+    }
+
+    pub(super) fn handle_room_in_full_queue(&mut self) {
+        self.may_have_held_input = true;
     }
 
     #[inline(always)]
