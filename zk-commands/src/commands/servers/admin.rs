@@ -5,7 +5,7 @@
 //! Monitors often send words to a plain port, although their settings turn on TLS for sessions. So
 //! for a server without `tls://` or `tcp://`, the port decides: see `Query::on_either_port`.
 
-use std::{io, thread, time::Duration};
+use std::{io, sync::mpsc, thread, time::Duration};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, builder::PossibleValue};
 use serde_json::{Map, Value, json};
@@ -192,31 +192,64 @@ impl Query<'_> {
     }
 
     /// Sends the word in plain text. If no answer begins within [`TLS_DELAY`], and TLS is
-    /// configured, also sends it over TLS.
+    /// configured, also sends it over TLS. The first answer wins.
     ///
     /// Plain text comes first, because a plain port takes the start of a TLS handshake for the
     /// length of a request of 369 MB. It logs a warning, or even waits for that request.
     fn on_either_port(&self, server: &Server) -> Result<String, Failure> {
         let mut plain = self.open(server, None).map_err(connection_failure)?;
         plain.send(self.word).map_err(connection_failure)?;
-        let has_plain_answer = |limit| plain.peek(limit).is_some_and(|first| first != TLS_ALERT);
-        if has_plain_answer(TLS_DELAY) {
+        if has_plain_answer(&plain, TLS_DELAY) {
             return self.text(plain.receive());
         }
-        let tls = match self.tls.clone().map_or_else(|| load_tls(self.options), |tls| Ok(Some(tls))) {
-            Ok(Some(tls)) => tls,
-            Ok(None) => return self.text(plain.receive()),
+        match self.tls.clone().map_or_else(|| load_tls(self.options), |tls| Ok(Some(tls))) {
+            Ok(Some(tls)) => self.race_with_tls(server, plain, tls),
+            Ok(None) => self.text(plain.receive()),
             // The port may be plain and slow.
-            Err(_) if has_plain_answer(self.options.timeout()) => return self.text(plain.receive()),
-            Err(failure) => return Err(failure),
-        };
-        let over_tls = match self.open(server, Some(&tls)) {
-            Ok(connection) => self.text(connection.query(self.word)),
-            Err(error) if is_tls_failure(&error) => Err(connection_failure(error)),
-            Err(_) => return self.text(plain.receive()),
-        };
-        // With `client.portUnification`, a port serves both, and may refuse only TLS.
-        if over_tls.is_err() && has_plain_answer(TLS_DELAY) { self.text(plain.receive()) } else { over_tls }
+            Err(failure) => match plain.peek(self.options.timeout()) {
+                Some(TLS_ALERT) => Err(failure),
+                Some(_) => self.text(plain.receive()),
+                None => Err(failure.with_note("the port gave no answer in plain text").with_exit(Exit::Connection)),
+            },
+        }
+    }
+
+    /// Sends the word over TLS while `plain` still waits for its answer.
+    fn race_with_tls(&self, server: &Server, plain: ServerConnection, tls: Tls) -> Result<String, Failure> {
+        let word = self.word;
+        let timeout = self.options.timeout();
+        let server = server.clone();
+        let (plain_sender, outcomes) = mpsc::channel();
+        let tls_sender = plain_sender.clone();
+        // The threads are not joined, because the loser may wait until its timeout.
+        thread::spawn(move || {
+            let has_answer = has_plain_answer(&plain, timeout);
+            let _ =
+                plain_sender.send(if has_answer { Outcome::PlainAnswer(plain) } else { Outcome::NoPlainAnswer(plain) });
+        });
+        thread::spawn(move || {
+            let received = match ServerConnection::open(&server, Some(&tls), timeout) {
+                Err(error) if !is_tls_failure(&error) => return,
+                opened => opened.and_then(|connection| connection.query(word)),
+            };
+            let _ = tls_sender.send(Outcome::Tls(received));
+        });
+
+        let mut unanswered = None;
+        for outcome in &outcomes {
+            match outcome {
+                Outcome::PlainAnswer(plain) => return self.text(plain.receive()),
+                Outcome::NoPlainAnswer(plain) => unanswered = Some(plain),
+                // With `client.portUnification`, a port serves both, and may refuse only TLS.
+                Outcome::Tls(received) => {
+                    return self.text(received).or_else(|failure| match outcomes.recv_timeout(TLS_DELAY) {
+                        Ok(Outcome::PlainAnswer(plain)) => self.text(plain.receive()),
+                        _ => Err(failure),
+                    });
+                }
+            }
+        }
+        self.text(unanswered.expect("the thread returns the connection").receive())
     }
 
     fn open(&self, server: &Server, tls: Option<&Tls>) -> io::Result<ServerConnection> {
@@ -231,6 +264,20 @@ impl Query<'_> {
             Err(why) => Err(Failure::new(Exit::Other, format_args!("{}: {why}", self.word))),
         }
     }
+}
+
+/// How one of the two attempts of [`Query::race_with_tls`] has ended.
+enum Outcome {
+    /// An answer has begun on this connection.
+    PlainAnswer(ServerConnection),
+    NoPlainAnswer(ServerConnection),
+    /// The port speaks TLS. Otherwise that attempt has no outcome.
+    Tls(io::Result<Vec<u8>>),
+}
+
+/// Returns whether an answer in plain text begins within `limit`.
+fn has_plain_answer(plain: &ServerConnection, limit: Duration) -> bool {
+    plain.peek(limit).is_some_and(|first| first != TLS_ALERT)
 }
 
 fn connection_failure(error: io::Error) -> Failure {

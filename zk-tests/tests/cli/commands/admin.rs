@@ -185,6 +185,38 @@ fn with_tls_configured_a_slow_plain_port_is_heard() {
 }
 
 #[test]
+fn a_plain_answer_does_not_wait_for_an_unanswered_tls_handshake() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let ca = temp_file("held-words-ca.pem", Authority::new("an authority").pem().as_bytes());
+    // The port answers once the handshake has begun, and keeps that connection open.
+    let port = thread::spawn(move || {
+        let (mut plain, _) = listener.accept().unwrap();
+        let (handshake, _) = listener.accept().unwrap();
+        plain.read_exact(&mut [0; 4]).unwrap();
+        plain.write_all(b"imok").unwrap();
+        handshake
+    });
+
+    assert_eq!(run_promptly(&address, &format!("--tls-ca {ca} ruok")).ok(), "imok\n");
+    port.join().unwrap();
+}
+
+#[test]
+fn a_dead_port_is_a_connection_error_even_if_the_tls_files_are_unreadable() {
+    let ruok = |address: String| Zk::on(address).run("--timeout 1s --tls-ca /no/such/file ruok");
+    let [silent, closing] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = [&silent, &closing].map(|listener| listener.local_addr().unwrap().to_string());
+    thread::spawn(move || closing.accept().unwrap().0.read_exact(&mut [0; 4]).unwrap());
+
+    for address in addresses {
+        ruok(address).fails(exit::CONNECTION, &["no answer in plain text", "/no/such/file"]);
+    }
+    let closed = ClosedPort::new();
+    ruok(closed.address.to_string()).fails(exit::CONNECTION, &[]);
+}
+
+#[test]
 fn config_prints_the_same_configuration_as_text_and_as_json() {
     on_each_server_without_chroot(|zk| {
         let text = zk.ok("config");
