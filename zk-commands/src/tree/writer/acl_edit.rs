@@ -23,7 +23,7 @@ use zk_proto::{
 
 use super::{
     UNCHANGED,
-    grants::{Grants, has_open_entry_beside_others, open_entry_dropped},
+    grants::{Grants, OpenEntry, has_open_entry_beside_others, open_entry_dropped, open_entry_risk},
     new_acl::{DROPPED_ENTRY, Risks, TreeOutcome, has_admin, lockout_warning},
     opened_nodes::OpenedNodes,
     plan::with_nothing_changed_note,
@@ -70,8 +70,7 @@ pub(crate) struct AclEdit<'a> {
 struct Findings {
     /// Whether the ACL of any node needs the edit.
     has_changes: bool,
-    /// See [`Grants::drops_open_entry`].
-    drops_open_entry: bool,
+    open_entry: OpenEntry,
     /// The paths of the nodes to edit first.
     samples: Vec<String>,
 }
@@ -83,17 +82,31 @@ enum NodeError {
     EmptyResult,
     /// The server would drop `world:anyone:cdrwa` from the new ACL.
     OpenEntryDropped,
+    /// See [`OpenEntry::MayBeDropped`].
+    OpenEntryMayBeDropped,
     /// Another client has recreated the node between the read and the write.
     Recreated,
     Request(Error),
 }
 
 impl NodeError {
+    /// Returns the error for a new ACL that has the open entry beside others, if any.
+    fn for_open_entry(open_entry: OpenEntry) -> Option<Self> {
+        match open_entry {
+            OpenEntry::Kept => None,
+            OpenEntry::Dropped => Some(Self::OpenEntryDropped),
+            OpenEntry::MayBeDropped => Some(Self::OpenEntryMayBeDropped),
+        }
+    }
+
     fn about(self, path: &str) -> Failure {
         let failure = match self {
             Self::Denied => Needs::ADMIN.denial(),
             Self::EmptyResult => Failure::usage(EMPTY_RESULT),
             Self::OpenEntryDropped => open_entry_dropped(),
+            Self::OpenEntryMayBeDropped => {
+                Failure::new(Exit::Other, format_args!("{}: use \"zk acl set\"", open_entry_risk()))
+            }
             Self::Recreated => Failure::new(
                 Exit::Conflict,
                 "the node was recreated meanwhile, and has got the edited ACL of its predecessor: check it",
@@ -146,6 +159,7 @@ impl<'a> AclEdit<'a> {
     pub(crate) fn check(&mut self) -> Result<Risks, Failure> {
         let mut opened = OpenedNodes::default();
         let mut first_with_hidden_children = None;
+        let mut stores_open_entry = false;
         let mut groups = Vec::<NodeGroup>::new();
         let mut group_by_acl = HashMap::new();
         let mut progress = Progress::of_walk("checking", self.session, self.root);
@@ -157,6 +171,7 @@ impl<'a> AclEdit<'a> {
             if node.hides_children() {
                 first_with_hidden_children.get_or_insert_with(|| path.to_owned());
             }
+            stores_open_entry |= has_open_entry_beside_others(&node.acl);
             let new_acl = self.apply(&node.acl);
             if new_acl == node.acl {
                 return Ok(());
@@ -184,12 +199,13 @@ impl<'a> AclEdit<'a> {
         }
         let first_open = groups.iter().find(|group| has_open_entry_beside_others(&group.new_acl));
         let may_write_open_entry = first_open.is_some() || has_open_entry_beside_others(&edited_open_acl);
-        let drops_open_entry = may_write_open_entry && grants.drops_open_entry(self.session)?;
-        if let Some(group) = first_open.filter(|_| drops_open_entry) {
-            return Err(open_entry_dropped().with_note(UNCHANGED).about(&group.first_path));
+        let open_entry =
+            if may_write_open_entry { grants.open_entry(self.session, stores_open_entry)? } else { OpenEntry::Kept };
+        if let Some((group, error)) = first_open.zip(NodeError::for_open_entry(open_entry)) {
+            return Err(error.about(&group.first_path).with_note(UNCHANGED));
         }
         self.findings =
-            Findings { has_changes: !groups.is_empty(), drops_open_entry, samples: self.samples(&grants, &groups) };
+            Findings { has_changes: !groups.is_empty(), open_entry, samples: self.samples(&grants, &groups) };
 
         let grants_to_all = self.kind == EditKind::Add && self.entries.iter().any(|entry| has_scheme(entry, "world"));
         let unchecked = first_with_hidden_children
@@ -343,8 +359,8 @@ impl<'a> AclEdit<'a> {
         match self.apply(acl) {
             new_acl if new_acl == acl => Ok(None),
             new_acl if grants_nothing(&new_acl) => Err(NodeError::EmptyResult),
-            new_acl if self.findings.drops_open_entry && has_open_entry_beside_others(&new_acl) => {
-                Err(NodeError::OpenEntryDropped)
+            new_acl if has_open_entry_beside_others(&new_acl) => {
+                NodeError::for_open_entry(self.findings.open_entry).map_or(Ok(Some(new_acl)), Err)
             }
             new_acl => Ok(Some(new_acl)),
         }
@@ -502,6 +518,7 @@ impl TreeEdit<'_> {
             NodeError::Denied
             | NodeError::EmptyResult
             | NodeError::OpenEntryDropped
+            | NodeError::OpenEntryMayBeDropped
             | NodeError::Recreated
             | NodeError::Request(Error::Server(ErrorCode::NoAuth | ErrorCode::BadVersion)) => {}
             NodeError::Request(_) => return Err(error.about(path)),

@@ -6,8 +6,6 @@
 //! Servers ignore the id of an `auth` entry. So `auth:bob:secret:w`, which zkCli's users often
 //! write, stands for the caller, whether that is Bob or not.
 
-use std::slice;
-
 use zk_proto::{
     AuthInfo,
     acl::{Perms, digest_id},
@@ -21,8 +19,8 @@ use crate::{
     tree::acl_entries::has_scheme,
 };
 
-/// Returns the entries of an edit with the session's ids in place of each `auth` entry: all of
-/// them, or those that the entry names. Fails if it names another identity.
+/// Returns `entries` with an entry for each id of the session in place of each `auth` entry. Fails
+/// if such an entry names another identity.
 ///
 /// `credentials` are those of the command's options, and `path` is the node to change.
 pub(crate) fn expand_auth(
@@ -35,19 +33,15 @@ pub(crate) fn expand_auth(
         return Ok(entries.to_vec());
     }
     let own = own_entries(session, path, credentials).map_err(|failure| failure.with_note(UNCHANGED)).about(path)?;
-    let mut expanded = Vec::new();
-    for entry in entries {
-        let name = entry.id.id.as_deref().unwrap_or_default();
-        let named = Vec::from_iter(own.iter().filter(|own| name.is_empty() || is_named(own, name)).cloned());
-        if has_scheme(entry, "auth") && named.is_empty() {
-            // The message omits the name, which may contain a password.
-            let message = "an entry of the scheme auth can stand only for this command's credentials, but names \
-                           others: write digest:ID:PERMISSIONS, with the id that \"zk digest USER:PASSWORD\" prints";
-            return Err(Failure::usage(message).with_note(UNCHANGED).about(path));
-        }
-        expanded.extend(with_own_ids(slice::from_ref(entry), &named));
+    let mut names = entries.iter().filter(|entry| has_scheme(entry, "auth")).filter_map(|entry| entry.id.id.as_deref());
+    if names.any(|name| !means_caller(name, &own)) {
+        // The message omits the name, which may contain a password.
+        let message = "an entry of the scheme auth can stand only for this command's credentials, but names others: \
+                       write auth::PERMISSIONS for your own, or digest:ID:PERMISSIONS for another user, with the id \
+                       that \"zk digest USER:PASSWORD\" prints";
+        return Err(Failure::usage(message).with_note(UNCHANGED).about(path));
     }
-    Ok(expanded)
+    Ok(with_own_ids(entries, &own))
 }
 
 pub(super) fn has_auth_entry(acl: &[Acl]) -> bool {
@@ -65,19 +59,32 @@ pub(super) fn with_own_ids(acl: &[Acl], own: &[Acl]) -> Vec<Acl> {
     acl.iter().flat_map(expand).collect()
 }
 
-/// Returns whether `name` means the id of `own`. It may be that id, `USER` or `USER:PASSWORD`.
+/// Returns whether the `name` in an `auth` entry is blank, or names one of the ids in `own`. It may
+/// begin with that id's scheme, as the value of `--auth` does.
+fn means_caller(name: &str, own: &[Acl]) -> bool {
+    // Java code writes the empty id as `""`, and people copy the quotes.
+    let is_blank = name.split(':').all(|part| matches!(part, "" | "\"\"" | "''"));
+    let is_named_with_scheme =
+        |own: &Acl| name.split_once(':').is_some_and(|(scheme, name)| has_scheme(own, scheme) && is_named(own, name));
+    is_blank || own.iter().any(|own| is_named(own, name) || is_named_with_scheme(own))
+}
+
+/// Returns whether `name` means the id of `own`. It may be that id, `USER`, `USER:` or
+/// `USER:PASSWORD`.
 fn is_named(own: &Acl, name: &str) -> bool {
     let id = own.id.id.as_deref().unwrap_or_default();
     if name == id {
         return true;
     }
-    match (has_scheme(own, "digest"), name.split_once(':')) {
-        // Each password of a user is an identity of its own.
-        (true, Some((user, password))) => digest_id(user, password) == id,
-        (true, None) => id.split_once(':').is_some_and(|(user, _)| user == name),
-        (false, Some((user, _))) => user == id,
-        (false, None) => false,
+    let (user, password) = name.split_once(':').unwrap_or((name, ""));
+    if !has_scheme(own, "digest") {
+        return user == id;
     }
+    if password.is_empty() {
+        return id.split_once(':').is_some_and(|(own_user, _)| own_user == user);
+    }
+    // Each password of a user is an identity of its own.
+    digest_id(user, password) == id
 }
 
 /// Returns an entry with all permissions for each id under which the session has authenticated.

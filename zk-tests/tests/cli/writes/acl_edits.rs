@@ -1,5 +1,7 @@
 //! `zk acl add` and `zk acl remove`, and the warning of `zk acl set -R` that names them.
 
+use zk_testing::ensemble::{Proxy, read_frame};
+
 use super::*;
 
 fn id_of(user: &str) -> String {
@@ -24,7 +26,7 @@ fn only_the_named_permissions_of_the_named_identity_change() {
         zk.run(&format!("{AUTH_AS_BOB} --json acl remove -R /t {ann}:w {eve}:cdrwa")).exits_with(
             0,
             "{\"path\":\"/t\",\"set\":0}\n",
-            &["no entry matches"],
+            &["nothing is revoked"],
         );
         assert_eq!(as_bob("acl get -R /t"), format!("/t {bob}:cdrwa,{ann}:r\n/t/key {bob}:cdrwa,{ann}:r\n"));
     });
@@ -65,25 +67,30 @@ fn an_auth_entry_that_names_other_credentials_is_refused() {
     zk.ok(&format!("{AUTH_AS_BOB} create /a --acl auth::cdrwa,{}:rw", id_of("eve")));
 
     for command in ["add", "remove", "remove -Rn"] {
-        for name in ["eve", "eve:hunter2", "bob:hunter2", ":"] {
+        for name in
+            ["eve", "eve:hunter2", "eve:", "bob:hunter2", ":hunter2", "digest:eve:pw", "digest:bob:hunter2", "sasl:bob"]
+        {
             let outcome = zk.run(&format!("{AUTH_AS_BOB} acl {command} /a auth:{name}:w"));
 
             assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
-            outcome.fails(exit::USAGE, &["zk digest", "nothing was changed"]);
+            outcome.fails(exit::USAGE, &["auth::PERMISSIONS", "zk digest", "nothing was changed"]);
         }
     }
     assert_eq!(server.node("/a").unwrap().stat.aversion, 0);
 }
 
 #[test]
-fn an_auth_entry_that_names_own_credentials_stands_for_only_those() {
-    for name in ["eve", "eve:pw", &digest_id("eve", "pw")] {
+fn an_auth_entry_that_names_own_credentials_stands_for_all_of_them() {
+    for name in ["eve", "eve:", "eve:pw", "digest:eve:pw", &digest_id("eve", "pw"), ":", "\"\""] {
         let (server, zk) = in_memory();
         zk.ok(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} create /a --acl auth::cdrwa"));
 
-        zk.ok(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} acl remove /a auth:{name}:w"));
+        let entry = format!("auth:{name}:w");
+        let mut remove =
+            zk.command(&["--auth", "digest:bob:pw", "--auth", "digest:eve:pw", "acl", "remove", "/a", &entry]);
+        Outcome::of(remove.output().unwrap()).ok();
 
-        assert_eq!(acl_of(&server, "/a"), [full_access_for("bob"), format!("{}:cdra", id_of("eve"))]);
+        assert_eq!(acl_of(&server, "/a"), ["bob", "eve"].map(|user| format!("{}:cdra", id_of(user))), "{name}");
     }
 }
 
@@ -107,7 +114,8 @@ fn a_removal_warns_only_if_no_node_has_a_matching_entry() {
     zk.ok("create /a/b --acl world:anyone:ra,ip:10.0.0.1:r");
 
     for line in ["/a ip:10.0.0.1:r", "-R /a ip:10.0.0.1:w", "-Rn /a ip:10.0.0.2:r"] {
-        zk.run(&format!("acl remove {line}")).warns(&["warning: /a: no entry matches"]);
+        zk.run(&format!("acl remove {line}"))
+            .warns(&["warning: /a: nothing is revoked, because no entry gives a named permission"]);
     }
     zk.ok("acl remove -R /a ip:10.0.0.1:r");
     zk.ok("acl add -R /a world:anyone:r");
@@ -129,15 +137,67 @@ fn an_acl_whose_open_entry_keeper_would_drop_is_refused_before_the_first_write()
         let before = keeper.dump("/");
 
         // The super user passes every ACL, so no trial can show that an entry is dropped.
-        for credentials in [AUTH_AS_BOB, AUTH_AS_SUPER] {
-            for command in ["add -R /t", "add -Rn /t", "add /t/open", "set -R /t world:anyone:cdrwa"] {
+        for (credentials, advice) in [(AUTH_AS_BOB, "does not have both"), (AUTH_AS_SUPER, "cannot test")] {
+            for command in ["add -R /t", "add -Rn /t", "add /t/open"] {
                 zk.run(&format!("{credentials} acl {command} {eve}"))
-                    .fails(exit::ERROR, &["drops world:anyone:cdrwa", "nothing was changed"]);
+                    .fails(exit::ERROR, &["drops world:anyone:cdrwa", advice, "nothing was changed"]);
             }
         }
+        zk.run(&format!("{AUTH_AS_BOB} acl set -R /t world:anyone:cdrwa {eve}"))
+            .fails(exit::ERROR, &["drops world:anyone:cdrwa", "nothing was changed"]);
 
         assert_eq!(keeper.dump("/"), before);
         zk.ok(&format!("{AUTH_AS_BOB} acl add /t {eve}"));
+    }
+}
+
+/// Starts a server that keeps the open entry, as fixed releases of Keeper do. The proxy makes it
+/// look like Keeper: it turns `exists /keeper` into `exists /`, whose `czxid` is 0 too.
+fn start_fixed_keeper() -> (TestServer, Proxy, Zk) {
+    let (server, _) = server_with_super_user_and_quotas();
+    let proxy = Proxy::start_with(server.address(), |mut client, mut server| {
+        loop {
+            let mut request = read_frame(client)?;
+            // The opcode, the path and the watch flag follow the length and the xid.
+            if request.ends_with(b"\0\0\0\x03\0\0\0\x07/keeper\0") {
+                request = [&14_u32.to_be_bytes(), &request[4..12], b"\0\0\0\x01/\0"].concat();
+            }
+            server.write_all(&request)?;
+            client.write_all(&read_frame(server)?)?;
+        }
+    })
+    .unwrap();
+    let zk = Zk::on(proxy.address().to_string());
+    (server, proxy, zk)
+}
+
+#[test]
+fn acl_set_only_warns_if_no_trial_shows_whether_keeper_drops_the_open_entry() {
+    let (server, _proxy, zk) = start_fixed_keeper();
+    zk.ok("create -p /t/a");
+    let set = |target: &str| zk.run(&format!("{AUTH_AS_SUPER} acl set {target} world:anyone:cdrwa ip:10.0.0.1:r"));
+
+    set("/t/a").warns(&["drops world:anyone:cdrwa", "cannot test"]);
+
+    assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa", "ip:10.0.0.1:r"]);
+    // That ACL now shows that the server keeps the entry.
+    set("/t/a").ok();
+    assert!(!stderr_of_success(set("-R /t")).contains("drops"));
+}
+
+#[test]
+fn a_stored_acl_shows_an_edit_that_keeper_keeps_the_open_entry() {
+    let (server, _proxy, zk) = start_fixed_keeper();
+    zk.ok("create /t");
+    let edit = |line: &str| zk.run(&format!("{AUTH_AS_SUPER} acl {line}"));
+    edit("add -R /t ip:10.0.0.2:r").fails(exit::ERROR, &["cannot test"]);
+    zk.ok("create /t/a --acl world:anyone:cdrwa,ip:10.0.0.1:r");
+
+    edit("add -R /t ip:10.0.0.2:r").ok();
+    edit("remove /t/a ip:10.0.0.1:r").ok();
+
+    for path in ["/t", "/t/a"] {
+        assert_eq!(acl_of(&server, path), ["world:anyone:cdrwa", "ip:10.0.0.2:r"]);
     }
 }
 
