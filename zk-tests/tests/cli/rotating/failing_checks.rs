@@ -1,7 +1,7 @@
 //! The page's checks fail where a step has not had its effect. `procedures` shows that for the
 //! checks that need a server with SASL, or one that restarts.
 
-use zk_testing::ensemble::Builder;
+use zk_testing::ensemble::{Builder, Server};
 
 use super::{
     page::{block_below, steps},
@@ -16,6 +16,10 @@ pub(super) fn assert_check_fails(result: Result<String, Violation>, code: i32) {
     assert!(matches!(&result, Err(Violation::CheckFailed(message)) if message.ends_with(&end)), "{result:?}");
 }
 
+fn start_server_with_sha256() -> Server {
+    Builder::new().system_property("zookeeper.DigestAuthenticationProvider.digestAlg", "SHA-256").start().unwrap()
+}
+
 fn protect_for_old_password(site: &mut Site) {
     site.protect(&format!("auth = '{OLD_PASSWORD}'"), "--auth-file old.auth");
 }
@@ -23,12 +27,15 @@ fn protect_for_old_password(site: &mut Site) {
 #[test]
 #[ignore = "nightly"]
 fn with_another_digest_algorithm_the_checks_fail_until_the_ids_use_it() {
-    let server =
-        Builder::new().system_property("zookeeper.DigestAuthenticationProvider.digestAlg", "SHA-256").start().unwrap();
+    let server = start_server_with_sha256();
     let mut site = Site::on(&server);
     protect_for_old_password(&mut site);
     let [_, grant, _, revoke] = steps("Change a digest password");
     let function = block_below("Change a digest password", "sh");
+
+    assert_check_fails(site.apply(&grant), exit::NO_AUTH);
+    assert_check_fails(site.apply(&grant.with("acl add", "acl remove")), exit::NO_AUTH);
+    assert_eq!(site.run(r#"zk --auth-file old.auth acl get "$TREE""#).unwrap().lines().count(), 1);
 
     for (step, code) in [(grant, exit::NO_AUTH), (revoke, 0)] {
         assert_check_fails(site.apply(&step), code);
@@ -36,6 +43,21 @@ fn with_another_digest_algorithm_the_checks_fail_until_the_ids_use_it() {
         let with_sha256 = step.with("zk digest -", "digest_sha256");
         site.run(&format!("{function}{}", with_sha256.block("sh").unwrap())).unwrap();
     }
+}
+
+#[test]
+#[ignore = "nightly"]
+fn with_another_digest_algorithm_turning_on_acls_stops_before_a_lockout() {
+    let server = start_server_with_sha256();
+    let mut site = Site::on(&server);
+    let [_, _, protect, _] = steps("Turn on ACLs");
+
+    let result = site.apply(&protect);
+
+    assert!(matches!(result, Err(Violation::Refused(_))), "{result:?}");
+    site.run(r#"expect_exit 0 get "$TREE""#).unwrap();
+    let function = block_below("Change a digest password", "sh");
+    site.run(&format!("{function}{}", protect.with("zk digest -", "digest_sha256").block("sh").unwrap())).unwrap();
 }
 
 #[test]
@@ -97,8 +119,6 @@ fn the_checks_of_a_new_certificate_fail_if_only_some_servers_accept_it() {
     for file in ["new", "client"] {
         site.issue(file, "app", &new);
     }
-    site.run(&format!("zk -s {} --tls-cert new.pem --tls-key new.key create /app", servers[0].connect_string()))
-        .unwrap();
     let [_, check_renewal, _] = steps("Renew a certificate");
     let [_, check_port, _, _] = steps("Turn on TLS");
 
@@ -109,25 +129,56 @@ fn the_checks_of_a_new_certificate_fail_if_only_some_servers_accept_it() {
     site.apply(&check_renewal).unwrap();
 }
 
-#[test]
-fn hosts_with_their_own_subjects_pass_the_check_only_with_an_acl_that_names_them() {
-    let authority = Authority::new("root");
-    let server = start_tls_server(&authority, &authority);
-    let mut site = site_with_tls(&[&server], &authority);
-    for name in ["web1", "web2", "operator"] {
-        site.issue(name, name, &authority);
+/// Creates the open tree on a server that requires certificates. The operator has one of its own.
+fn site_with_certificates(authority: &Authority, clients: &[&str]) -> (TestServer, Site) {
+    let server = start_tls_server(authority, authority);
+    let mut site = site_with_tls(&[&server], authority);
+    for name in clients.iter().chain(&["operator"]) {
+        site.issue(name, name, authority);
     }
     site.set_variable("ZK_TLS_CERT", "operator.pem");
     site.set_variable("ZK_TLS_KEY", "operator.key");
     site.run("zk create /app").unwrap();
+    (server, site)
+}
+
+#[test]
+fn turning_on_acls_grants_nothing_to_the_certificate_of_the_operator() {
+    let (server, mut site) = site_with_certificates(&Authority::new("root"), &[]);
+    let [_, _, protect, _] = steps("Turn on ACLs");
+
+    site.apply(&protect).unwrap();
+
+    assert_eq!(server.node("/app").unwrap().acl.len(), 1);
+}
+
+#[test]
+#[ignore = "nightly"]
+fn the_checks_of_a_new_certificate_pass_if_a_password_protects_the_tree() {
+    let authority = Authority::new("root");
+    let (_server, mut site) = site_with_certificates(&authority, &["new", "client"]);
+    site.issue("old", "client", &Authority::new("old"));
+    let [_, _, protect, _] = steps("Turn on ACLs");
+    site.apply(&protect).unwrap();
+    let [_, check_renewal, _] = steps("Renew a certificate");
+    let [_, _, _, check_ca] = steps("Replace a CA");
+
+    site.apply(&check_renewal).unwrap();
+    site.apply(&check_ca).unwrap();
+}
+
+#[test]
+fn hosts_with_their_own_subjects_pass_the_check_only_with_an_acl_that_names_them() {
+    let (_server, mut site) = site_with_certificates(&Authority::new("root"), &["web1", "web2"]);
     let [_, _, protect, _] = steps("Turn on ACLs");
     let on = |host: &str| protect.with("--auth-file app.auth", &format!("--tls-cert {host}.pem --tls-key {host}.key"));
+    let digest_entry = "digest:$(cut -d: -f2- app.auth | zk digest -):cdrwa";
 
-    site.apply(&on("web1")).unwrap();
+    site.apply(&on("web1").with(digest_entry, "x509:CN=web1:cdrwa")).unwrap();
     assert_check_fails(site.apply(&on("web2").checks()), exit::NO_AUTH);
 
     let both = block_below("Turn on ACLs", "toml").split('"').nth(1).unwrap();
-    site.apply(&on("web1").with("auth::cdrwa", both)).unwrap();
+    site.apply(&on("web1").with(digest_entry, both)).unwrap();
     site.apply(&on("web2").checks()).unwrap();
 }
 
