@@ -162,6 +162,15 @@ fn the_tour_of_the_docs_runs_in_order() {
 }
 
 #[test]
+fn the_help_of_watch_states_when_the_last_value_may_be_old() {
+    let (_server, zk) = in_memory();
+
+    let help = Vec::from_iter(zk.ok("watch --help").split_whitespace()).join(" ");
+
+    assert!(help.contains("the latest, unless the node was briefly unreadable"), "{help}");
+}
+
+#[test]
 fn the_help_of_wait_shows_no_default_timeout() {
     for line in ["wait -h", "wait --help"] {
         let help = Zk::without_server().ok(line).split_whitespace().collect::<Vec<_>>().join(" ");
