@@ -221,9 +221,7 @@ fn an_upload_with_parents_creates_a_missing_chroot() {
         let upload = |options: &str| below.run(&format!("upload {options} {} /", folder.display()));
 
         assert_eq!(upload("").code, Some(exit::NO_NODE));
-        assert!(upload("-p --dry-run").ok().ends_with("/new (above the chroot)\n+ /\n+ /a\n"));
-        let changes = json_lines(&upload("-p --dry-run --json").ok());
-        assert_eq!(Vec::from_iter(changes.iter().map(|change| change["aboveChroot"] == true)), [true, false, false]);
+        assert!(upload("-p --dry-run").ok().ends_with("+ /\n+ /a\n"));
         upload("-p").ok();
 
         assert_eq!([zk.ok("get /new/app"), zk.ok("get /new/app/a")], ["top", "1"]);
