@@ -78,6 +78,12 @@ impl Client {
         }
     }
 
+    /// Returns the present time by the runtime's clock, or else the driver's time.
+    pub(crate) fn clock_time(&self) -> Instant {
+        let state = self.session_ref.shared.lock();
+        state.recipes.lapses.clock.as_ref().map_or_else(|| state.now(), |clock| clock())
+    }
+
     /// Returns whether the latest confirmation has lapsed by the runtime's clock. Records nothing.
     pub(crate) fn is_lapse_due(&self) -> bool {
         let state = self.session_ref.shared.lock();

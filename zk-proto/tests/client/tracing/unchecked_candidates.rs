@@ -3,8 +3,8 @@
 use super::record_recipes;
 use crate::prelude::*;
 
-const WARNING: &str = "WARN candidate dropped unchecked after `gained`, so the next one leads; use `lead`, or keep it \
-                       and check `is_leading` path=\"/app/a\"";
+const WARNING: &str = "WARN candidate dropped unchecked after `gained`, so the next one leads; keep it in a variable, \
+                       and use `lead` path=\"/app/a\"";
 
 fn campaign(env: &TestEnv) -> Candidate {
     LeaderLatch::new(&env.client, "/a").unwrap().campaign()
@@ -32,6 +32,12 @@ fn a_temporary_candidate_warns_once_for_each_client() {
         campaign(&env).gained().await.unwrap();
         assert_eq!(recorder.take_matching("unchecked"), [""; 0]);
     });
+}
+
+#[test]
+fn a_candidate_that_is_kept_for_a_job_does_not_warn() {
+    assert_quiet_after(async |env, _, _| env.sleep_ms(10).await);
+    assert_quiet_after(async |env, _, _| env.block_for(Duration::from_millis(10)));
 }
 
 #[test]
