@@ -180,7 +180,13 @@ impl Simulation {
         // the client has connected to B, the session moves to A. B then drops the connection
         // instead of executing the close request, and the session lives until it expires.
         connected.retain(|(_, session)| !self.ensemble.has_moved(*session));
-        sessions::check_closed(&connected, &self.net.borrow().checker.oracle)
+        let oracle = &self.net.borrow().checker.oracle;
+        // 3.4 drops the connection at a client's first `removeWatches`, which a cache can send just
+        // before the close. Only a session with ephemeral nodes then reconnects to close.
+        if self.run_state.server_version == Version::V3_4 {
+            connected.retain(|(_, session)| oracle.session(*session).is_some_and(|life| !life.ephemerals.is_empty()));
+        }
+        sessions::check_closed(&connected, oracle)
     }
 
     /// Returns each process whose client is connected, with its session.
