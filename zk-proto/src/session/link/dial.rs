@@ -17,12 +17,19 @@ use super::{
 };
 use crate::{
     Config, Servers,
-    session::{Lapse, Session},
+    session::{Fraction, Lapse, MAX_SILENCE, Session},
 };
 
 /// A closing client still dials, to send `closeSession`. Its back-offs leave time for about this
 /// many attempts within the close timeout.
 const ATTEMPTS_TO_CLOSE: u32 = 8;
+
+/// The largest share of the session timeout that a server gets: three quarters of what remains after
+/// [`MAX_SILENCE`], so that one attempt cannot use up the time for reconnecting.
+const MAX_SHARE: Fraction = Fraction {
+    numerator: 3 * (MAX_SILENCE.denominator - MAX_SILENCE.numerator),
+    denominator: 4 * MAX_SILENCE.denominator,
+};
 
 const ROUNDS_PER_CYCLE: usize = 4;
 
@@ -265,9 +272,7 @@ impl<T, W: Clone> Session<T, W> {
 /// longer limits reach slow servers. The short ones keep dead servers from delaying the connection
 /// to one that has recovered.
 fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, round: usize) -> Duration {
-    // The client leaves a silent server after two thirds of the timeout, so one third remains for
-    // reconnecting. A share is at most a quarter, so that one attempt cannot use up that third.
-    let max_share = session_timeout / 4;
+    let max_share = session_timeout.saturating_mul(MAX_SHARE.numerator) / MAX_SHARE.denominator;
     let equal_share = session_timeout / u32::try_from(servers.max(1)).unwrap_or(u32::MAX);
     let share = equal_share.max(MIN_SHARE).min(max_share);
     let default = match round % ROUNDS_PER_CYCLE {
