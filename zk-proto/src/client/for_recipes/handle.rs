@@ -1,5 +1,4 @@
-//! What recipes need from a [`Client`]: its settings and counters, and the size limits for their
-//! transactions.
+//! What recipes need from a [`Client`]: its settings, its random numbers, and whether it is open.
 
 use core::{future::Future, time::Duration};
 use std::sync::Arc;
@@ -16,19 +15,6 @@ use crate::{
     hash::HashKey,
     session::{End, SubmitErrorKind},
 };
-
-/// How long the client stops combining writes into transactions after such a batch was lost in a
-/// disconnect. The size of the batch may have caused the disconnect.
-const LOST_BATCH_COOLDOWN: Duration = Duration::from_secs(60);
-
-/// Counts the failures of a client's recipes, for its [`Metrics`](crate::metrics::Metrics).
-#[derive(Debug, Default)]
-pub(crate) struct FailureCounts {
-    pub(crate) locks_lost: u64,
-    pub(crate) leaderships_lost: u64,
-    /// Failures to keep a node in existence, such as a service registration.
-    pub(crate) kept_node_failures: u64,
-}
 
 impl Client {
     /// Returns the client that a recipe stores and uses for its requests.
@@ -118,44 +104,6 @@ impl Client {
         self.session_ref.shared.lock().recipes.connection_count
     }
 
-    pub(crate) fn count_failure(&self, counter: fn(&mut FailureCounts) -> &mut u64) {
-        *counter(&mut self.session_ref.shared.lock().recipes.failure_counts) += 1;
-    }
-
-    /// Notes that the sequence counter of `parent` is high. Returns whether that is new.
-    pub(crate) fn note_high_counter(&self, parent: &str) -> bool {
-        let server_path = self.root().to_server(parent).into();
-        self.session_ref.shared.lock().recipes.high_counters.insert(server_path)
-    }
-
-    /// Notes that the client checks the ACL of the dead letters at `path`. Returns whether that is
-    /// new.
-    pub(crate) fn note_dead_letters(&self, path: &str) -> bool {
-        /// A program may use a new queue for each job. Forgetting a path only repeats its check.
-        const MAX_PATHS: usize = 1_024;
-
-        let server_path: String = self.root().to_server(path).into();
-        let mut state = self.session_ref.shared.lock();
-        let checked = &mut state.recipes.checked_dead_letters;
-        if checked.len() >= MAX_PATHS && !checked.contains(&server_path) {
-            checked.clear();
-        }
-        checked.insert(server_path)
-    }
-
-    /// Notes that a leading candidate was dropped unchecked. Returns whether it is the first.
-    pub(crate) fn note_unchecked_candidate(&self) -> bool {
-        let mut state = self.session_ref.shared.lock();
-        let is_first = !state.recipes.had_unchecked_candidate;
-        state.recipes.had_unchecked_candidate = true;
-        is_first
-    }
-
-    /// Lets `change` update [`Metrics::idle_leaders`](crate::metrics::Metrics::idle_leaders).
-    pub(crate) fn with_idle_leaders(&self, change: impl FnOnce(&mut usize)) {
-        change(&mut self.session_ref.shared.lock().recipes.idle_leaders);
-    }
-
     /// Returns whether the program has closed the client. A recipe that ends for that reason has
     /// not failed.
     pub(crate) fn was_closed(&self) -> bool {
@@ -165,35 +113,6 @@ impl Client {
             self.session_ref.shared.lock().check_accepts_requests(RefKind::User),
             Err(SubmitErrorKind::Ended(End::Closed))
         )
-    }
-
-    /// Returns `(frame_bytes, id_bytes)`: the maximum size of a request, and an estimate of how
-    /// much an ACL grows when the server replaces an `auth` entry with the session's identities.
-    pub(crate) fn write_sizes(&self) -> (usize, usize) {
-        self.session_ref.shared.lock().session.write_sizes()
-    }
-
-    /// Lets `change` update the write credit. Recipes limit the average size of their transactions:
-    /// a small one earns credit, in bytes, which a later large one can spend.
-    pub(crate) fn with_write_credit<T>(&self, change: impl FnOnce(&mut u32) -> T) -> T {
-        change(&mut self.session_ref.shared.lock().recipes.write_credit)
-    }
-
-    pub(crate) fn may_combine_writes(&self) -> bool {
-        let state = self.session_ref.shared.lock();
-        let Some(lost_at) = state.recipes.batch_lost_at else { return true };
-        state.now() >= lost_at + LOST_BATCH_COOLDOWN
-    }
-
-    /// Records that a batch was lost in a disconnect.
-    pub(crate) fn suspend_write_combining(&self) {
-        let mut state = self.session_ref.shared.lock();
-        state.recipes.batch_lost_at = Some(state.now());
-    }
-
-    /// Counts a write that a recipe cannot retry, because the program has asked to close.
-    pub(crate) fn count_abandoned_write(&self) {
-        self.session_ref.shared.lock().session.count_abandoned_write();
     }
 }
 

@@ -7,13 +7,15 @@
 //! | [`receipts`] | transactions that prove that they were applied |
 //! | [`late_writes`] | whether a lost write can still be applied |
 //! | [`node_ledger`] | which ephemeral nodes are in use, and which are orphans |
-//! | [`recheck_timers`], [`refusals`], [`window_share`] | limits that all recipes of a client share |
-//! | [`handle`], [`end_hook`], [`shared_values`] | the client's settings, counters and lifetime |
+//! | [`recheck_timers`], [`refusals`], [`window_share`], [`write_limits`] | limits that all recipes of a client share |
+//! | [`counts`], [`warnings`] | what recipes report in metrics and logs |
+//! | [`handle`], [`end_hook`], [`shared_values`] | the client's settings and lifetime |
 //! | [`recipe_state`] | the state of these modules |
 //!
 //! `calls::for_recipes` has the options of a single call. A few methods of `Watcher` and `States`
 //! stay beside the private fields that they use.
 
+mod counts;
 mod end_hook;
 mod handle;
 mod late_writes;
@@ -24,7 +26,9 @@ mod recipe_state;
 mod refusals;
 mod shared_values;
 mod validity;
+mod warnings;
 mod window_share;
+mod write_limits;
 
 pub(crate) use super::calls::detailed::ErrorContext;
 pub(crate) use end_hook::EndHook;

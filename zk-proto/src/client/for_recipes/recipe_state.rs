@@ -1,11 +1,14 @@
 //! The part of the client's state that only recipes use, and how it follows the session.
 
-use core::{task::Waker, time::Duration};
+use core::task::Waker;
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{NodeLedger, handle::FailureCounts, shared_values::SharedValues, validity::Lapses};
+use super::{
+    NodeLedger, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues, validity::Lapses,
+    warnings::Warnings, write_limits::WriteLimits,
+};
 use crate::{
-    Instant, SessionId, Zxid,
+    SessionId, Zxid,
     client::state::{ClientState, deferred_wakes::DeferredWakes, shutdown::Phase, slots::Slots},
     metrics::Metrics,
     session::State,
@@ -23,54 +26,22 @@ pub(in crate::client) struct RecipeState {
     pub(super) ledger: Option<Box<NodeLedger>>,
     /// How often the client has connected. Recipes compare counts to detect a reconnect.
     pub(super) connection_count: u64,
-    /// Counts `Client::add_auth` calls, and wraps around. A change makes recipes retry denied
-    /// reads.
-    pub(super) auth_count: u32,
-    /// When the last back-off after a throttled request began, and its length.
-    pub(super) throttle_backoff: Option<(Instant, Duration)>,
-    /// The number of nodes that the server refuses to delete.
-    pub(super) undeleted_nodes: usize,
-    /// The number of guards that lack the permission to confirm their node.
-    pub(super) denied_holders: usize,
-    /// The number of candidates that have led outside `lead` for a session timeout.
-    pub(super) idle_leaders: usize,
-    /// Whether the client has warned of a candidate that was dropped unchecked.
-    pub(super) had_unchecked_candidate: bool,
-    /// The server path of the last queue item whose ACL the client has warned of.
-    pub(super) last_denied_item: Option<Box<str>>,
-    /// The server paths of the dead letters whose ACL the client has checked.
-    pub(super) checked_dead_letters: BTreeSet<String>,
-    /// When a transaction of combined writes was last lost with its connection. Its size may have
-    /// caused that, so the client stops combining writes for a while.
-    pub(super) batch_lost_at: Option<Instant>,
-    /// Servers keep recent transactions in memory, so recipes limit their average size. This is the
-    /// number of bytes by which recent transactions have stayed below that limit.
-    pub(super) write_credit: u32,
     /// Each active bulk job, such as a cache load, holds a clone. The reference count thus shows
     /// how many are running.
     pub(super) job_counter: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
-    /// For the client's metrics.
-    pub(super) failure_counts: FailureCounts,
-    /// The server paths of the nodes whose high sequence counter the client has warned of. Each
-    /// entry takes two billion creates, so the set needs no limit.
-    pub(super) high_counters: BTreeSet<String>,
+    pub(super) refusals: Refusals,
+    pub(super) write_limits: WriteLimits,
+    pub(super) warnings: Warnings,
+    pub(super) counts: RecipeCounts,
     /// Per-client singletons, by type.
     pub(super) shared_values: SharedValues,
 }
 
 impl RecipeState {
     pub(in crate::client) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
-        Metrics {
-            undeleted_nodes: self.undeleted_nodes,
-            denied_holders: self.denied_holders,
-            idle_leaders: self.idle_leaders,
-            locks_lost: self.failure_counts.locks_lost,
-            leaderships_lost: self.failure_counts.leaderships_lost,
-            kept_node_failures: self.failure_counts.kept_node_failures,
-            ..metrics
-        }
+        self.counts.add_to_metrics(self.refusals.add_to_metrics(metrics))
     }
 }
 
@@ -104,7 +75,7 @@ impl ClientState {
     /// Wakes the recipes that wait for new credentials. They subscribe to `states`, and compare
     /// `auth_count` when woken.
     pub(in crate::client) fn wake_recipes_for_auth(&mut self, wakes: &mut DeferredWakes) {
-        self.recipes.auth_count = self.recipes.auth_count.wrapping_add(1);
+        self.recipes.refusals.note_new_credentials();
         self.states.wake_all(wakes);
     }
 

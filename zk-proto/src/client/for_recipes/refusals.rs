@@ -7,30 +7,46 @@ use std::sync::Arc;
 use crate::{
     Instant,
     client::{Client, Error, state::shared::Shared},
+    metrics::Metrics,
 };
+
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// Counts `Client::add_auth` calls, and wraps around. A change makes recipes retry denied
+    /// reads.
+    auth_count: u32,
+    /// When the last back-off after a throttled request began, and its length.
+    throttle_backoff: Option<(Instant, Duration)>,
+    /// The number of nodes that the server refuses to delete.
+    undeleted_nodes: usize,
+    /// The number of guards that lack the permission to confirm their node.
+    denied_holders: usize,
+}
+
+impl Refusals {
+    pub(super) fn note_new_credentials(&mut self) {
+        self.auth_count = self.auth_count.wrapping_add(1);
+    }
+
+    pub(super) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
+        Metrics { undeleted_nodes: self.undeleted_nodes, denied_holders: self.denied_holders, ..metrics }
+    }
+}
 
 impl Client {
     pub(crate) fn has_undeleted_nodes(&self) -> bool {
-        self.session_ref.shared.lock().recipes.undeleted_nodes > 0
+        self.session_ref.shared.lock().recipes.refusals.undeleted_nodes > 0
     }
 
     /// Lets `change` update [`Metrics::denied_holders`](crate::metrics::Metrics::denied_holders).
     pub(crate) fn with_denied_holders(&self, change: impl FnOnce(&mut usize)) {
-        change(&mut self.session_ref.shared.lock().recipes.denied_holders);
-    }
-
-    /// Notes that the server has denied access to a queue's item. Returns whether it differs from
-    /// the last such item.
-    pub(crate) fn note_denied_item(&self, path: &str) -> bool {
-        let server_path: Box<str> = self.root().to_server(path).into();
-        let last = self.session_ref.shared.lock().recipes.last_denied_item.replace(server_path.clone());
-        last != Some(server_path)
+        change(&mut self.session_ref.shared.lock().recipes.refusals.denied_holders);
     }
 
     /// Returns a count that changes whenever credentials are added. Recipes that mirror nodes then
     /// retry their denied reads.
     pub(crate) fn auth_count(&self) -> u32 {
-        self.session_ref.shared.lock().recipes.auth_count
+        self.session_ref.shared.lock().recipes.refusals.auth_count
     }
 
     /// Waits until `auth_count` differs from `known`. Waits for ever if the client has ended.
@@ -48,7 +64,7 @@ impl Client {
     /// Runs `change` on the back-off that all throttled requests share, under the client's lock.
     /// The pair is the start and the length of the last back-off.
     pub(crate) fn with_throttle_backoff<T>(&self, change: impl FnOnce(&mut Option<(Instant, Duration)>) -> T) -> T {
-        change(&mut self.session_ref.shared.lock().recipes.throttle_backoff)
+        change(&mut self.session_ref.shared.lock().recipes.refusals.throttle_backoff)
     }
 }
 
@@ -67,7 +83,7 @@ impl UndeletedNode {
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only logs use path and error"))]
     pub(crate) fn new(client: &Client, path: &str, error: &Error) -> Self {
         let shared = client.session_ref.shared.clone();
-        shared.with(|state, _| state.recipes.undeleted_nodes += 1);
+        shared.with(|state, _| state.recipes.refusals.undeleted_nodes += 1);
         let node = Self {
             shared,
             #[cfg(feature = "tracing")]
@@ -80,7 +96,7 @@ impl UndeletedNode {
 
     /// Returns how many such nodes the client has.
     pub(crate) fn total(&self) -> usize {
-        self.shared.lock().recipes.undeleted_nodes
+        self.shared.lock().recipes.refusals.undeleted_nodes
     }
 
     /// Logs that the node was deleted or its session has ended, and stops counting it.
@@ -92,6 +108,6 @@ impl UndeletedNode {
 
 impl Drop for UndeletedNode {
     fn drop(&mut self) {
-        self.shared.with(|state, _| state.recipes.undeleted_nodes -= 1);
+        self.shared.with(|state, _| state.recipes.refusals.undeleted_nodes -= 1);
     }
 }

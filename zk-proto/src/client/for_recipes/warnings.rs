@@ -1,0 +1,57 @@
+//! What a client's recipes have warned of, so that they do not repeat a warning.
+
+use std::collections::BTreeSet;
+
+use crate::client::Client;
+
+/// A program may use a new queue for each job. Forgetting a path only repeats its check.
+const MAX_CHECKED_DEAD_LETTERS: usize = 1_024;
+
+/// The paths include the chroot.
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    /// The nodes whose sequence counter is high. Each entry takes two billion creates, so the set
+    /// needs no limit.
+    high_counters: BTreeSet<String>,
+    /// The dead letters whose ACL the client has checked.
+    checked_dead_letters: BTreeSet<String>,
+    /// The last queue item whose ACL has denied access.
+    last_denied_item: Option<Box<str>>,
+    had_unchecked_candidate: bool,
+}
+
+impl Client {
+    /// Notes that the sequence counter of `parent` is high. Returns whether that is new.
+    pub(crate) fn note_high_counter(&self, parent: &str) -> bool {
+        let server_path = self.root().to_server(parent).into();
+        self.session_ref.shared.lock().recipes.warnings.high_counters.insert(server_path)
+    }
+
+    /// Notes that the client checks the ACL of the dead letters at `path`. Returns whether that is
+    /// new.
+    pub(crate) fn note_dead_letters(&self, path: &str) -> bool {
+        let server_path: String = self.root().to_server(path).into();
+        let mut state = self.session_ref.shared.lock();
+        let checked = &mut state.recipes.warnings.checked_dead_letters;
+        if checked.len() >= MAX_CHECKED_DEAD_LETTERS && !checked.contains(&server_path) {
+            checked.clear();
+        }
+        checked.insert(server_path)
+    }
+
+    /// Notes that the server has denied access to a queue's item. Returns whether it differs from
+    /// the last such item.
+    pub(crate) fn note_denied_item(&self, path: &str) -> bool {
+        let server_path: Box<str> = self.root().to_server(path).into();
+        let last = self.session_ref.shared.lock().recipes.warnings.last_denied_item.replace(server_path.clone());
+        last != Some(server_path)
+    }
+
+    /// Notes that a leading candidate was dropped unchecked. Returns whether it is the first.
+    pub(crate) fn note_unchecked_candidate(&self) -> bool {
+        let mut state = self.session_ref.shared.lock();
+        let is_first = !state.recipes.warnings.had_unchecked_candidate;
+        state.recipes.warnings.had_unchecked_candidate = true;
+        is_first
+    }
+}
