@@ -243,12 +243,12 @@ pub async fn connect(servers: &str) -> Result<Client, Error> {
 #[doc(alias = "connector", alias = "CuratorFrameworkFactory")]
 #[doc(alias = "ZooKeeperBuilder")]
 pub fn builder(servers: &str) -> Result<Builder, ConnectStringError> {
-    Ok(zk_proto::client::Builder::new(servers)?.with_runtime(AsyncStd))
+    Ok(zk_proto::client::Builder::new(servers)?.with_first_runtime(AsyncStd))
 }
 
 /// Returns a builder with this configuration; see [`builder`].
 pub fn builder_from_config(config: Config) -> Builder {
-    zk_proto::client::Builder::from_config(config).with_runtime(AsyncStd)
+    zk_proto::client::Builder::from_config(config).with_first_runtime(AsyncStd)
 }
 
 /// Returns a builder with these settings, and reads the files that they name; see [`builder`].
@@ -258,7 +258,7 @@ pub fn builder_from_config(config: Config) -> Builder {
 /// As [`Settings::builder`](settings::Settings::builder).
 #[cfg(feature = "settings")]
 pub fn builder_from_settings(settings: &settings::Settings) -> Result<Builder, settings::SettingsError> {
-    Ok(settings.builder()?.with_runtime(AsyncStd))
+    Ok(settings.builder()?.with_first_runtime(AsyncStd))
 }
 
 /// Returns a builder with the settings in `ZK_SERVERS` and the other

@@ -85,11 +85,15 @@ mod on {
     /// be copied.
     #[inline]
     fn needs_error_context(caller: Caller) -> bool {
-        // A recipe's call may warn, but its background task logs only at the debug level.
-        match caller {
-            Caller::User => false,
-            Caller::Recipe => enabled!(target: RECIPES, Level::WARN),
-            Caller::RecipeTask => enabled!(target: RECIPES, Level::DEBUG),
+        caller != Caller::User && are_recipe_failures_logged(caller)
+    }
+
+    /// A recipe's call may warn, but its background task logs only at the debug level.
+    fn are_recipe_failures_logged(caller: Caller) -> bool {
+        if caller == Caller::Recipe {
+            enabled!(target: RECIPES, Level::WARN)
+        } else {
+            enabled!(target: RECIPES, Level::DEBUG)
         }
     }
 
