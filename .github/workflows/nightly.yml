@@ -15,7 +15,7 @@ jobs:
         stages:
           - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
           - sessions commands simulator server-memory
-          - mistakes interleavings chaos-mistakes
+          - injected-bugs interleavings chaos-injected-bugs
           - blocked-runtime losses soak chaos
           - bursts prometheus backups credentials upgrades
           - windows 32-bit

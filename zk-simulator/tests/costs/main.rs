@@ -7,7 +7,7 @@ mod conditions;
 mod fleet;
 // Checks that the table detects injected bugs, which only a `zk_broken` build has.
 #[cfg(zk_broken)]
-mod mistakes;
+mod injected_bugs;
 mod programs;
 mod round_trips;
 mod run;
@@ -45,7 +45,7 @@ fn find_problems() -> Fallible<Vec<String>> {
         [flag, rest @ ..] if flag == "--write" => (Mode::Write, rest),
         [flag, scale, rest @ ..] if flag == "--scale" => (Mode::Scale(parse_scale(scale)?), rest),
         #[cfg(zk_broken)]
-        [flag] if flag == "--mistakes" => return mistakes::missed(),
+        [flag] if flag == "--injected-bugs" => return injected_bugs::missed(),
         all => (Mode::Compare, all),
     };
     measure_and_report(mode, prefixes)

@@ -19,7 +19,7 @@ Usage: chaos [flags]
   --trouble WHERE     where faults happen: servers, clients, or all (default all)
   --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
   --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
-  --mistake NAME      a mistake to make in the client, if it was built with --cfg zk_broken
+  --injected-bug NAME a bug to enable in the client, if .ci/with-injected-bugs has built it
   --help              this text";
 
 /// The settings of a run, as [`HELP`] describes them.
@@ -91,8 +91,11 @@ impl Plan {
             "--trouble" => return Err("expected servers, clients, or all".to_owned()),
             "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
             "--out" => self.out = PathBuf::from(value),
-            "--mistake" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
-            "--mistake" => return Err("the client has no injected bugs: build it by .ci/with-mistakes".to_owned()),
+            // `--mistake` is the former name.
+            "--injected-bug" | "--mistake" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
+            "--injected-bug" | "--mistake" => {
+                return Err("the client has no injected bugs: build it by .ci/with-injected-bugs".to_owned());
+            }
             _ => return Err("there is no such flag".to_owned()),
         }
         Ok(())

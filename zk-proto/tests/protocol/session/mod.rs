@@ -8,11 +8,11 @@ mod chroot;
 mod ending;
 mod faulty_session;
 mod hostile;
+#[cfg(zk_broken)]
+mod injected_bugs;
 mod input;
 mod link;
 mod metrics;
-#[cfg(zk_broken)]
-mod mistakes;
 mod requests;
 mod support;
 mod validity;

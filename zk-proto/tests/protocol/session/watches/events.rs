@@ -98,7 +98,7 @@ fn each_kind_of_watch_gets_its_own_events() {
     }
 }
 
-/// `mistakes.rs` also calls this test, to check that it detects an injected bug.
+/// `injected_bugs.rs` also calls this test, to check that it detects an injected bug.
 #[test]
 pub(crate) fn an_event_comes_before_the_reply_that_shows_the_change() {
     let mut pair = Pair::connected();
