@@ -10,7 +10,7 @@ use std::{
 };
 
 use zk_proto::record::RECORDS;
-use zk_testing::sim::Rng;
+use zk_testing::{sim::Rng, size::sized};
 
 // By path, because the fuzz crates are outside the workspace and depend on libFuzzer.
 #[path = "../../../fuzz/checks/mod.rs"]
@@ -24,8 +24,6 @@ use checks::{
     decode::{CLIENT, SERVER},
     seeds::{FUZZ, corpus_folder, seeds},
 };
-
-use crate::size::sized;
 
 /// The name of a target and its check.
 type Target = (&'static str, fn(&[u8]));

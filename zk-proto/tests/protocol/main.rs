@@ -15,6 +15,3 @@ mod wire;
 
 // `fuzz_seeds` includes code from `fuzz/checks`, which refers to `crate::model`.
 use session_random::model;
-// Tests import this as `crate::size`, so that the mutation tests in `.ci/nightly` can build them
-// without zk-testing, with a local `size` module instead.
-use zk_testing::size;

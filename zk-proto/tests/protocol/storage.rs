@@ -24,8 +24,7 @@ use zk_proto::{
         StorageError, StorageErrorKind, Tree, Txn,
     },
 };
-
-use crate::size::sized;
+use zk_testing::size::sized;
 
 const V3_4: &str = "3.4.13";
 const V3_9: &str = "3.9.3";

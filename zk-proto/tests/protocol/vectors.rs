@@ -12,14 +12,13 @@ use std::{
 };
 
 use serde_json::{Value as Json, json};
+use zk_testing::size::sized;
 
 // By path, because the checker belongs to an example, which a test cannot import.
 #[path = "../../examples/vectors/check/mod.rs"]
 mod check;
 
 use check::{Outcome, check_folder, check_text};
-
-use crate::size::sized;
 
 const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/vectors");
 

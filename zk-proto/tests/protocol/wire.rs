@@ -9,9 +9,9 @@ use zk_proto::{
     record::{Acl, CreateRequest, ExistsRequest, GetChildrenResponse, MultiResponse, RecordType, Value, record_type},
     wire::{DecodeError, DecodeErrorKind, Decoder, Encoder, Jute, Text, reserve_frame, split_frame},
 };
+use zk_testing::size::sized;
 
 use crate::samples::{Sample, encode, frames, samples};
-use crate::size::sized;
 
 /// Replaces one field at a time with extreme values, and checks that encoding and decoding returns
 /// the same record. Skips only numbers that are too large for a 32-bit field.

@@ -2,9 +2,9 @@
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};
+use zk_testing::size::sized;
 
 use crate::session::support::*;
-use crate::size::sized;
 
 // The sizes of a frame's length prefix, and of the reply header that follows it.
 const LENGTH_BYTES: usize = 4;

@@ -10,8 +10,9 @@
 
 use std::collections::BTreeMap;
 
+use zk_testing::size::sized;
+
 use super::faulty_session::{Fault, FaultySession};
-use crate::size::sized;
 
 /// Counts of the reports for one combination of faults.
 #[derive(Default)]

@@ -14,9 +14,9 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
 };
 
-use model::{RandomRun, Rng, ServerBehaviour};
+use zk_testing::size::sized;
 
-use crate::size::sized;
+use model::{RandomRun, Rng, ServerBehaviour};
 
 #[test]
 fn a_session_keeps_its_guarantees_with_honest_servers() {

@@ -16,9 +16,9 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
+use zk_testing::size::sized;
 
 use crate::session::support::*;
-use crate::size::sized;
 
 /// How a server behaves when it is dialled. Only the first kind recovers when the outage ends.
 #[derive(Clone, Copy, Debug, PartialEq)]

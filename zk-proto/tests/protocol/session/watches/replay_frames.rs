@@ -3,9 +3,10 @@
 //! A server closes the connection if a frame is too large for it. So the session limits these
 //! frames, and makes them smaller each time that a connection ends before they are answered.
 
+use zk_testing::size::sized;
+
 use super::{persistent, recursive, register_watch, register_watch_on_missing_node};
 use crate::session::support::*;
-use crate::size::sized;
 
 /// The default maximum size of a setWatches frame.
 const MAX_FRAME_BYTES: usize = 128 << 10;
