@@ -1,0 +1,143 @@
+//! Queues. The reader takes the writer's items, in order, and respects its claims.
+
+use std::time::Duration;
+
+use zk_blocking::recipes::{
+    DelayQueue, IdQueue, Item, PriorityLayout, PriorityQueue, Queue, QueueLayout, WorkLayout, WorkQueue,
+};
+
+use crate::{Fallible, HOUR, POLL_INTERVAL, Process, noon};
+
+pub(crate) fn cases(process: &Process) -> Fallible {
+    let client = &process.client;
+    for layout in [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator] {
+        queue(process, &Queue::new(client, &format!("/queue-{layout:?}"))?.layout(layout));
+    }
+    queue(process, &Queue::new(client, "/queue-exact-in-turn")?.exact().in_turn());
+    priority_queue(process, PriorityLayout::Native, [-70_000, 0, 70_000])?;
+    priority_queue(process, PriorityLayout::Curator, [-70_000, 0, 70_000])?;
+    priority_queue(process, PriorityLayout::Kazoo, [5, 40, 999])?;
+    delay_queue(process);
+    // In Curator's layouts a batch is one item, and one of them has no priorities.
+    for (layout, free_items) in [
+        (WorkLayout::Native, &["tried #2", "a #1", "b #1", "last #1", "minor #1"][..]),
+        (WorkLayout::Kazoo, &["tried #2", "a #1", "b #1", "last #1", "minor #1"]),
+        (WorkLayout::Curator, &["tried #2", "minor #1", "a+b #1", "last #1"]),
+        (WorkLayout::CuratorPriority, &["tried #2", "a+b #1", "last #1", "minor #1"]),
+    ] {
+        let new = |path: String| WorkQueue::new(client, &path).map(|queue| queue.layout(layout).divert_after(3));
+        work_queue(process, &new(format!("/work-{layout:?}"))?, free_items);
+        let claims = format!("/claims-{layout:?}");
+        work_queue(process, &new(format!("/work-{layout:?}-exact"))?.exact().claims_below(&claims)?, free_items);
+    }
+    id_queue(process)
+}
+
+/// Returns the parts of an item, joined by `+`.
+fn text(item: &Item) -> String {
+    item.parts().iter().map(|part| String::from_utf8_lossy(part)).collect::<Vec<_>>().join("+")
+}
+
+fn queue(process: &Process, queue: &Queue) {
+    let write = async {
+        for data in ["taken", "first", "second"] {
+            queue.put(data.as_bytes()).await?.into_result()?;
+        }
+        Ok(queue.take().await?)
+    };
+    process.case(queue.path(), write, async {
+        queue.put(b"third").await?.into_result()?;
+        assert_eq!(queue.len().await?, 3);
+        for data in ["first", "second", "third"] {
+            assert_eq!(text(&queue.take().await?.into_item()), data);
+        }
+        Ok(())
+    });
+}
+
+fn priority_queue(process: &Process, layout: PriorityLayout, [urgent, normal, minor]: [i32; 3]) -> Fallible {
+    let queue = PriorityQueue::new(&process.client, &format!("/priority-queue-{layout:?}"))?.layout(layout);
+    let write = async {
+        queue.put(minor, b"minor").await?.into_result()?;
+        Ok(queue.put(urgent, b"urgent").await?.into_result()?)
+    };
+    process.case(queue.path(), write, async {
+        queue.put(normal, b"normal").await?.into_result()?;
+        for (priority, data) in [(urgent, "urgent"), (normal, "normal"), (minor, "minor")] {
+            let item = queue.try_take().await?.ok_or("an item is missing")?.into_item();
+            assert_eq!((item.priority(), text(&item).as_str()), (Some(priority), data));
+        }
+        Ok(())
+    });
+    Ok(())
+}
+
+fn delay_queue(process: &Process) {
+    let queue_at = |now| DelayQueue::new(&process.client, "/delay-queue", move || now);
+    let write = async {
+        queue_at(noon())?.put(noon() + 2 * HOUR, b"later").await?.into_result()?;
+        Ok(queue_at(noon())?.put(noon() + HOUR, b"sooner").await?.into_result()?)
+    };
+    process.case("/delay-queue", write, async {
+        for (due, data) in [(noon() + HOUR, "sooner"), (noon() + 2 * HOUR, "later")] {
+            assert!(queue_at(due - Duration::from_millis(1))?.try_take().await?.is_none());
+            assert_eq!(text(&queue_at(due)?.try_take().await?.ok_or("no item is due")?.into_item()), data);
+        }
+        Ok(())
+    });
+}
+
+fn work_queue(process: &Process, queue: &WorkQueue, free_items: &[&str]) {
+    let put_and_take = async |data: &str| -> Fallible<_> {
+        queue.put(data.as_bytes()).await?.into_result()?;
+        Ok(queue.take().await?)
+    };
+    let write = async {
+        put_and_take("dead").await?.divert().await?.into_result()?;
+        put_and_take("delayed").await?.nack_after(HOUR).await?;
+        let claimed = put_and_take("claimed").await?;
+        put_and_take("tried").await?.nack().await?;
+        queue.put_with_priority(500, b"minor").await?.into_result()?;
+        queue.put_all(&[b"a", b"b"]).await?.into_result()?;
+        Ok(claimed)
+    };
+    process.case(queue.path(), write, async {
+        queue.put(b"last").await?.into_result()?;
+        let mut taken = Vec::new();
+        while let Some(delivery) = queue.try_take().await? {
+            taken.push(format!("{} #{}", text(delivery.item()), delivery.count().ok_or("no count")?));
+            delivery.ack().await?.into_result()?;
+        }
+        assert_eq!(taken, free_items);
+        assert_eq!(text(queue.dead_letters().try_take().await?.ok_or("no dead letter")?.item()), "dead");
+        process.release_writer();
+        let delivery = queue.take().await?;
+        assert_eq!((text(delivery.item()).as_str(), delivery.count()), ("claimed", Some(2)));
+        Ok(())
+    });
+}
+
+fn id_queue(process: &Process) -> Fallible {
+    let queue = IdQueue::new(&process.client, "/id-queue")?;
+    let write = async {
+        for id in ["dead", "claimed", "orders/7", "free"] {
+            queue.put(id, b"data").await?.into_result()?;
+        }
+        queue.take().await?.divert().await?.into_result()?;
+        Ok(queue.take().await?)
+    };
+    process.case(queue.path(), write, async {
+        assert_eq!(queue.remove("claimed").await?, 0);
+        assert_eq!(queue.remove("orders/7").await?, 1);
+        for (queue, id) in [(&queue, "free"), (&queue.dead_letters(), "dead")] {
+            let delivery = queue.try_take().await?.ok_or("an item is missing")?;
+            assert_eq!((delivery.item().key(), text(delivery.item()).as_str()), (Some(id), "data"));
+        }
+        process.release_writer();
+        while queue.remove("claimed").await? == 0 {
+            process.client.sleep(POLL_INTERVAL).await?;
+        }
+        Ok(())
+    });
+    Ok(())
+}
