@@ -64,7 +64,7 @@ jobs:
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --no-run
-      - run: cargo test --lib --test protocol --test client --test cli
+      - run: cargo test --lib --test protocol --test client --test explore --test cli
       - run: cargo test --test conformance -- --skip real
 
   msrv:

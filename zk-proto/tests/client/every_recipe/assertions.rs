@@ -41,7 +41,7 @@ impl TestEnv {
     }
 
     /// Runs a task for 12 s, and checks that it is still pending.
-    pub(super) async fn expect_blocked<T>(&self, task: Task<T>) -> Task<T> {
+    pub(crate) async fn expect_blocked<T>(&self, task: Task<T>) -> Task<T> {
         self.wait_for_retries().await;
         assert!(!task.is_finished(), "the task finished, but should be blocked");
         task

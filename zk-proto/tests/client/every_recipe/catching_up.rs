@@ -7,10 +7,7 @@ use super::{
 use crate::prelude::*;
 
 pub(super) fn check(recipe: &Recipe) {
-    let Recipe::Watching(recipe) = recipe else { return };
-    if run(async |env| (recipe.follow)(&env.client).caught_up.is_none()) {
-        return;
-    }
+    let Recipe::Watching(recipe) = recipe else { panic!("the recipe has no view") };
     for version in [Version::V3_4, Version::V3_9] {
         let _label = PrintOnPanic(format!("{version:?}"));
         run_unconnected(version, |builder| builder, |env| shows_a_write_whose_event_is_in_transit(env, recipe));

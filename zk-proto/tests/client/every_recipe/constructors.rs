@@ -18,6 +18,19 @@ pub(super) fn with_rival<H: Holder + 'static, R: Holder + 'static>(
         prepare: action(async |_| Ok(())),
         acquire: boxed_acquire(acquire),
         acquire_as_rival: boxed_acquire(rival),
+        is_held_until_expiry: false,
+    })
+}
+
+/// An exclusive recipe whose holder never presumes a loss.
+pub(super) fn held_until_expiry<H: Holder + 'static>(
+    acquire: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
+) -> Recipe {
+    Recipe::Exclusive(Exclusive {
+        prepare: action(async |_| Ok(())),
+        acquire: boxed_acquire(acquire),
+        acquire_as_rival: boxed_acquire(acquire),
+        is_held_until_expiry: true,
     })
 }
 
@@ -30,6 +43,7 @@ pub(super) fn with_one_item(
         prepare: action(prepare),
         acquire: boxed_acquire(acquire),
         acquire_as_rival: boxed_acquire(acquire),
+        is_held_until_expiry: false,
     })
 }
 

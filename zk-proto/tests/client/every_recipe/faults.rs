@@ -2,11 +2,13 @@
 //!
 //! A fault does not recur, so one retry must succeed.
 
-use super::{
-    fault_injection::{with_each_fault, with_each_write_applied_late},
-    kinds::{Calls, CountedWrite, Exclusive, Fallible, Keeper, Recipe, Unconfirmed, ViewState, Waiting, Watching},
+use super::kinds::{
+    Calls, CountedWrite, Exclusive, Fallible, Keeper, Recipe, Unconfirmed, ViewState, Waiting, Watching,
 };
-use crate::prelude::*;
+use crate::{
+    prelude::*,
+    support::fault_injection::{with_each_fault, with_each_write_applied_late},
+};
 
 /// Runs the scripts of a recipe with each fault. Also checks that the recipe writes only within its
 /// `allowed_roots`, apart from creating their ancestors.

@@ -65,6 +65,9 @@ pub(super) struct Exclusive {
     pub(super) acquire: Action<Box<dyn Holder>>,
     /// Acquires in a mode that conflicts with `acquire`.
     pub(super) acquire_as_rival: Action<Box<dyn Holder>>,
+    /// Whether the guard reports that it is held for as long as its session exists, as a leader
+    /// with `OnSuspend::UntilExpired` does.
+    pub(super) is_held_until_expiry: bool,
 }
 
 /// The guard of an [`Exclusive`] recipe. [`Queries`] lists its methods that report whether it is

@@ -1,7 +1,7 @@
 //! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
-//! test that runs [`check`](super::check) on it.
+//! module with one test for each suite.
 //!
-//! Each kind of recipe has one `recipes!` block, followed by its helpers.
+//! The `recipes!` blocks are grouped by kind, and followed by their helpers.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -9,24 +9,49 @@ use smol::lock::Mutex;
 use zk_proto::recipes::discovery::*;
 
 use super::{
-    constructors::{calls, counted, counted_exactly, exclusive, waiting, watching, with_one_item, with_rival},
-    data::settings,
+    constructors::{
+        calls, counted, counted_exactly, exclusive, held_until_expiry, waiting, watching, with_one_item, with_rival,
+    },
     kinds::{Calls, Fallible, Keeper, Recipe, Unconfirmed, View, ViewState},
     view_macros::{EventReader, view_from_events, view_from_snapshots},
 };
-use crate::prelude::*;
+use crate::{prelude::*, support::recipes::settings};
 
+/// The first line of a block names the kind of its recipes, and the suites that apply only to some
+/// kinds. A suite with the argument `NAME` makes exceptions for some recipes.
 macro_rules! recipes {
-    ($($name:ident: $recipe:expr;)*) => {$(
+    (kind: $kind:ident, suites: $suites:tt; $($name:ident: $recipe:expr;)*) => {$(
+        fn $name() -> Recipe {
+            let recipe = $recipe;
+            assert!(matches!(recipe, Recipe::$kind(_)), "the entry is in the block of another kind");
+            recipe
+        }
+
+        mod $name {
+            const NAME: &str = stringify!($name);
+
+            suite_tests!($name, $suites);
+            suite_tests!(
+                $name,
+                [ends, faults(NAME), full_send_queue, operators, permissions(NAME), restores, unpolled_calls(NAME)]
+            );
+        }
+    )*};
+}
+
+macro_rules! suite_tests {
+    ($recipe:ident, [$($suite:ident $(($name:ident))?),*]) => {$(
         #[test]
-        fn $name() {
-            super::check(stringify!($name), &$recipe);
+        fn $suite() {
+            crate::every_recipe::$suite::check($($name,)? &super::$recipe());
         }
     )*};
 }
 
 // Recipes with one holder at a time.
 recipes! {
+    kind: Exclusive, suites: [abandoned_calls(NAME), losses, validity, withheld_events];
+
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -52,7 +77,7 @@ recipes! {
     leader_of_kazoo: exclusive(async |client| {
         become_leader(LeaderLatch::new(&client, "/a")?.layout(ElectionLayout::Kazoo)).await
     });
-    leader_until_expired: exclusive(async |client| {
+    leader_until_expired: held_until_expiry(async |client| {
         become_leader(LeaderLatch::new(&client, "/a")?.on_suspend(OnSuspend::UntilExpired)).await
     });
     partition: with_rival(
@@ -104,6 +129,8 @@ async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
 
 // Recipes that observe a text which another client writes.
 recipes! {
+    kind: Watching, suites: [catching_up, withheld_events];
+
     node_cache: watching_data("/a/b", |client| {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), {
             snapshot_method: snapshot,
@@ -123,16 +150,6 @@ recipes! {
     tree_cache_that_watches_each_node: watching_data("/a/b", |client| {
         tree_view(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
     });
-    cache_events: watching_data("/a/b", |client| view_from_events!(
-        ChildrenCache::new(client, "/a").unwrap(),
-        |event, text, is_stale| match event {
-            CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
-            CacheEvent::Removed { .. } => *text = None,
-            CacheEvent::Synced { .. } => *is_stale = false,
-            CacheEvent::Stale => *is_stale = true,
-            _ => {}
-        }
-    ));
     shared_value: watching_data("/a/b", |client| {
         view_from_snapshots!(SharedValue::new(client, "/a/b", Utf8).unwrap(), {
             snapshot_method: current,
@@ -155,18 +172,6 @@ recipes! {
             also_ends: synced,
         })
     });
-    group_events: watching_data("/a/b", |client| view_from_events!(
-        Group::new(client, "/a").unwrap().members().unwrap(),
-        |event, text, is_stale| match event {
-            GroupEvent::Joined(member) | GroupEvent::Updated(member) | GroupEvent::Rejoined(member) => {
-                *text = Some(member.payload);
-            }
-            GroupEvent::Left(_) => *text = None,
-            GroupEvent::Synced => *is_stale = false,
-            GroupEvent::Stale => *is_stale = true,
-            _ => {}
-        }
-    ));
     service_directory: watching(register, |client| {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
         view_from_snapshots!(directory, {
@@ -198,6 +203,34 @@ recipes! {
             })
         },
     );
+}
+
+// The same, but without a `caught_up` method.
+recipes! {
+    kind: Watching, suites: [withheld_events];
+
+    cache_events: watching_data("/a/b", |client| view_from_events!(
+        ChildrenCache::new(client, "/a").unwrap(),
+        |event, text, is_stale| match event {
+            CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
+            CacheEvent::Removed { .. } => *text = None,
+            CacheEvent::Synced { .. } => *is_stale = false,
+            CacheEvent::Stale => *is_stale = true,
+            _ => {}
+        }
+    ));
+    group_events: watching_data("/a/b", |client| view_from_events!(
+        Group::new(client, "/a").unwrap().members().unwrap(),
+        |event, text, is_stale| match event {
+            GroupEvent::Joined(member) | GroupEvent::Updated(member) | GroupEvent::Rejoined(member) => {
+                *text = Some(member.payload);
+            }
+            GroupEvent::Left(_) => *text = None,
+            GroupEvent::Synced => *is_stale = false,
+            GroupEvent::Stale => *is_stale = true,
+            _ => {}
+        }
+    ));
     // The observer shows the data of the leader's node. This path is named like a candidate's node,
     // and the only candidate is the leader, so the observer shows the text that is written here.
     leader_observer: watching_data("/a/latch-0000000000", leader_view);
@@ -245,6 +278,8 @@ fn leader_view(client: &Client) -> View {
 
 // Recipes that keep a node alive. They must restore it after a deletion or an overwrite.
 recipes! {
+    kind: KeptNode, suites: [abandoned_calls(NAME), withheld_events];
+
     kept_node: Recipe::KeptNode(|client| Box::new(kept_node_builder(client).keep()));
     sequential_kept_node: Recipe::KeptNode(|client| {
         Box::new(kept_node_builder(client).mode(KeptMode::EphemeralSequential).keep())
@@ -288,6 +323,8 @@ macro_rules! waiting_for_item {
 
 // Recipes that wait.
 recipes! {
+    kind: Waiting, suites: [abandoned_calls(NAME), withheld_events];
+
     barrier: waiting(
         async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
         async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
@@ -328,6 +365,8 @@ recipes! {
 
 // Writes whose effects on the server can be counted.
 recipes! {
+    kind: CountedWrite, suites: [abandoned_calls(NAME)];
+
     number: counted(|client| calls_that_add(client, Effect::AtMostOnce), number_at_a);
     exact_number: counted_exactly(|client| calls_that_add(client, Effect::ExactlyOnce), number_at_a);
     updates: counted(|client| calls_that_append(Update::new(client, "/a").unwrap()), bytes_at_a);
@@ -400,6 +439,8 @@ fn children_of_a(env: &TestEnv) -> usize {
 
 // Other calls, which finish without help from another client.
 recipes! {
+    kind: OneShot, suites: [abandoned_calls(NAME)];
+
     id_allocator: Recipe::OneShot(increasing_id_calls);
     releases: Recipe::OneShot(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();

@@ -55,16 +55,14 @@ struct Effects {
 }
 
 /// For each cause, compares the effects on the server of each query with those of a baseline run.
-/// Skips recipes that do not have one holder at a time.
-pub(super) fn check(name: &str, recipe: &Recipe) {
-    let Recipe::Exclusive(recipe) = recipe else { return };
+pub(super) fn check(recipe: &Recipe) {
+    let Recipe::Exclusive(recipe) = recipe else { panic!("the recipe has no holder") };
     let causes =
         [Cause::Outage, Cause::BlockedDriver, Cause::ThrottledSyncs, Cause::Removed, Cause::Expired, Cause::Closed];
     let queries = list_queries(recipe);
     // A quick run tests two causes, and a full run all of them.
     for cause in causes.into_iter().take(sized(2, causes.len())) {
-        // A leader with `OnSuspend::UntilExpired` leads for as long as its session exists.
-        let keeps_holding = cause.node_survives() && name == "leader_until_expired";
+        let keeps_holding = cause.node_survives() && recipe.is_held_until_expiry;
         let case = Case { recipe, cause, keeps_holding };
 
         let baseline = case.run(None);

@@ -1,15 +1,12 @@
 //! The setters of all recipes. Each entry of `options!` describes a recipe as a [`Configurable`],
-//! and becomes a test that runs [`check_options`](super::check_options) on it.
+//! and becomes a module with one test for each suite that applies to it.
 
 use std::any::Any;
 
 use zk_proto::recipes::discovery::*;
 
-use super::{
-    data::settings,
-    kinds::{Fallible, LocalFuture},
-};
-use crate::prelude::*;
+use super::kinds::{Fallible, LocalFuture};
+use crate::{prelude::*, support::recipes::settings};
 
 /// The path of each recipe. Its two ancestors do not exist before the recipe runs.
 const PATH: &str = "/top/shared/a";
@@ -40,9 +37,8 @@ macro_rules! options {
         [$($setter:ident($($argument:expr),*) $(.$unwrap:ident())?),*],
         |$handle:ident| $use_handle:expr;)*
     ) => {$(
-        #[test]
-        fn $name() {
-            super::check_options(&Configurable {
+        fn $name() -> Configurable {
+            Configurable {
                 setters: &[$(stringify!($setter)),*],
                 run: |$client, setters| Box::pin(async move {
                     let mut $handle = $new;
@@ -54,9 +50,39 @@ macro_rules! options {
                     }
                     Ok(Box::new($use_handle) as Box<dyn Any>)
                 }),
-            });
+            }
+        }
+
+        mod $name {
+            permissions_test!($name: $($setter)*);
+            setters_test!($name: $($setter)*);
         }
     )*};
+}
+
+/// Generates no test for a recipe without an `acl` setter, because such a recipe only reads.
+macro_rules! permissions_test {
+    ($recipe:ident:) => {};
+    ($recipe:ident: acl $($rest:ident)*) => {
+        #[test]
+        fn permissions() {
+            crate::every_recipe::permissions::check_with_options(&super::$recipe());
+        }
+    };
+    ($recipe:ident: $other:ident $($rest:ident)*) => {
+        permissions_test!($recipe: $($rest)*);
+    };
+}
+
+/// Generates no test for a recipe with a single setter, because the suite compares pairs.
+macro_rules! setters_test {
+    ($recipe:ident: $only:ident) => {};
+    ($recipe:ident: $($setter:ident)+) => {
+        #[test]
+        fn setters() {
+            crate::every_recipe::setters::check(&super::$recipe());
+        }
+    };
 }
 
 // Locks, leases, barriers and elections.

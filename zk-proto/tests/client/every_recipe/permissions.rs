@@ -138,10 +138,6 @@ async fn expire_and_delete(env: &TestEnv) {
 /// Checks a recipe with no option, with each option, and with all options. Does so with and without
 /// its `acl` setter.
 pub(super) fn check_with_options(recipe: &Configurable) {
-    if !recipe.setters.contains(&"acl") {
-        // The recipe only reads.
-        return;
-    }
     let options: Vec<_> = recipe.setters.iter().copied().filter(|setter| *setter != "acl").collect();
     let single_options = options.iter().map(|option| vec![*option]);
     for options in single_options.chain([Vec::new(), options.clone()]) {
@@ -181,39 +177,4 @@ fn assert_created_acls(defaults: Defaults, script: impl AsyncFn(&TestEnv), expec
     for node in nodes {
         assert_eq!(node.acl, expected(&node.path), "{}", node.path);
     }
-}
-
-/// An ACL that suits a node without children would make a parent unusable.
-#[test]
-fn the_parents_of_a_node_without_the_create_permission_admit_their_creator_and_no_stranger() {
-    let acl = [Acl::anyone(Perms::READ), Acl::creator(Perms::READ | Perms::WRITE)];
-    let script = async |env: TestEnv| {
-        Barrier::new(&env.client, "/gates/one").unwrap().acl(&acl).set().await.unwrap();
-        Barrier::new(&env.client, "/gates/two").unwrap().set().await.unwrap();
-        let number = AtomicNumber::new(&env.client, "/numbers/n").unwrap().acl(&acl).effect(Effect::ExactlyOnce);
-        for _ in 0..2 {
-            number.add(1).await.unwrap().applied().unwrap();
-        }
-
-        for parent in ["/gates", "/numbers", "/numbers/n-ops"] {
-            let created = env.other_client.create(&format!("{parent}/foreign"), b"").await;
-            assert_eq!(created.unwrap_err(), Error::Server(ErrorCode::NoAuth), "{parent}");
-        }
-    };
-    run_with(|builder| builder.auth(AuthInfo::digest("user", "word")), script);
-}
-
-#[test]
-fn a_read_only_acl_without_credentials_fails_a_barrier_but_opens_the_parent_of_a_value() {
-    run(async |env| {
-        let acl = Acl::read_only();
-
-        let barrier = Barrier::new(&env.client, "/gates/one").unwrap().acl(&acl);
-        assert_eq!(barrier.set().await, Err(Error::Server(ErrorCode::NoAuth)));
-        let value = SharedValue::new(&env.client, "/values/one", Utf8).unwrap().acl(&acl);
-        value.set(&"1".into()).await.unwrap().applied().unwrap();
-
-        let expected = [("/values".to_string(), Acl::open()), ("/values/one".to_string(), acl)];
-        assert_eq!(env.acls_by_path(), BTreeMap::from(expected));
-    });
 }

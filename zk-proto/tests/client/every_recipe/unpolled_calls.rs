@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     prelude::*,
-    unpolled::{Hold, for_each_hold},
+    support::unpolled::{Hold, for_each_hold},
 };
 
 /// The one-shot recipes whose calls hold a lock. That of `id_allocator` is the test's own mutex.

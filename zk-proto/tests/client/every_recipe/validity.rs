@@ -12,7 +12,7 @@ use crate::prelude::*;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn check(recipe: &Recipe) {
-    let Recipe::Exclusive(recipe) = recipe else { return };
+    let Recipe::Exclusive(recipe) = recipe else { panic!("the recipe has no holder") };
     // Each number of polls stops the acquire at another request.
     for polls in (1..8).step_by(sized(4, 1)) {
         run(async |env| check_expiry_during_acquire(&env, recipe, polls).await);

@@ -1,5 +1,5 @@
 //! Each [kind of recipe](Recipe) notices a change even if the server sends no watch event for it,
-//! because the client may not read the node. See [`crate::withheld`].
+//! because the client may not read the node. See [`crate::support::withheld_events`].
 //!
 //! The server imitates both ZooKeeper 3.8 and 3.9, because only the in-memory 3.9 checks the ACL
 //! for `exists`.
@@ -9,8 +9,8 @@ use super::{
     kinds::{Exclusive, Keeper, Recipe, ViewState, Waiting, Watching},
 };
 use crate::{
-    hidden_nodes::{DELIVERY_MS, MAX_DETECTION_MS, run_on_3_8_and_3_9},
     prelude::*,
+    support::hidden_nodes::{DELIVERY_MS, MAX_DETECTION_MS, run_on_3_8_and_3_9},
 };
 
 pub(super) fn check(recipe: &Recipe) {
@@ -25,8 +25,7 @@ pub(super) fn check(recipe: &Recipe) {
         }
         Recipe::KeptNode(start) => run_on_3_8_and_3_9(async |env| recreates_deleted_node(env, *start).await),
         Recipe::Waiting(recipe) => run_on_3_8_and_3_9(async |env| notices_unblocking(env, recipe).await),
-        // These only make calls, and wait for no change.
-        Recipe::OneShot(_) | Recipe::CountedWrite(_) => {}
+        Recipe::OneShot(_) | Recipe::CountedWrite(_) => panic!("the recipe waits for no change"),
     }
 }
 

@@ -1,0 +1,12 @@
+//! Node, children and tree caches.
+
+mod disconnecting_reads;
+#[cfg(feature = "test-hooks")]
+mod edge_cases;
+mod footprint;
+mod load;
+mod rejected_nodes;
+mod slow_readers;
+mod successors;
+mod views;
+mod withheld_events;

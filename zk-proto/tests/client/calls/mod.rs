@@ -1,0 +1,17 @@
+//! The calls of `Client`: requests, watches, time limits, load and background tasks.
+
+mod auto_traits;
+mod background;
+#[cfg(feature = "test-hooks")]
+mod batched_reads;
+mod callers_code;
+mod conversions;
+mod created_nodes;
+mod footprint;
+mod load;
+mod lost_bursts;
+mod request_timeout;
+mod requests;
+mod unpolled;
+mod watchers;
+mod write_opcodes;

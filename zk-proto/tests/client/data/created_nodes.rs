@@ -1,0 +1,27 @@
+//! The default ACL counts towards the size of a batch of creates.
+
+use crate::{prelude::*, support::created_nodes::marked_acl};
+
+#[test]
+fn batch_sizes_include_the_default_acl() {
+    const NODES: usize = 100;
+    let large = [marked_acl(0), vec![Acl::digest(Perms::READ, &format!("{}:AA==", "u".repeat(12_000)))]].concat();
+    run_with(
+        |builder| builder.default_acl(&large),
+        async |env| {
+            let mut writes =
+                BulkWrites::new(&env.client, (0..NODES).map(|number| Op::create(format!("/{number}"), b"")));
+            while let Some(written) = writes.next().await {
+                written.result.unwrap();
+            }
+            // The creates are tiny, but their ACLs add up to 1.2 MB. A batch holds at most 512 KiB,
+            // so they need three multis.
+            assert_eq!(env.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
+
+            // `publish` must split its writes too, or it would exceed the request limit of 1 MB.
+            let settings: Settings = (0..NODES).map(|key| (key.to_string(), "1".into())).collect();
+            let releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap();
+            assert!(releases.publish(&settings).await.unwrap().applied().is_some());
+        },
+    );
+}

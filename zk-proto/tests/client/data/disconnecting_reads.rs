@@ -1,0 +1,59 @@
+//! Subscribers of releases keep working when [every read of a node causes a
+//! disconnect](crate::cache::disconnecting_reads).
+
+use crate::prelude::*;
+
+fn release(text: &'static str) -> Settings {
+    Settings::from([("key".into(), text.into())])
+}
+
+/// Publishes a release. Each read of its setting then causes a disconnect.
+async fn publish_unreadable_release(env: &TestEnv, releases: &ConfigReleases<RawSettings>) {
+    env.set_fault_filter(|_, request| {
+        let is_bad = request.op == OpCode::GetData && request.path.as_ref().is_some_and(|path| path.ends_with("/bad"));
+        is_bad.then_some(Fault::Disconnect(Lost::Reply))
+    });
+    releases.publish(&Settings::from([("bad".into(), "large".into())])).await.unwrap().applied().unwrap();
+}
+
+#[test]
+fn a_release_subscriber_keeps_the_last_release_backs_off_and_recovers() {
+    run(async |env| {
+        let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
+        releases.publish(&release("first")).await.unwrap().applied().unwrap();
+        let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
+        followed.ready().await.unwrap();
+
+        publish_unreadable_release(&env, &releases).await;
+        env.sleep_ms(300_000).await;
+
+        let view = followed.current();
+        assert_eq!(view.value(), Some(&release("first")));
+        assert!(view.is_stale() && view.rejected().is_some(), "{view:?}");
+        // The back-off is that of a tree cache.
+        assert!(env.faults().len() <= 40, "{} disconnects in 300 s", env.faults().len());
+
+        env.clear_fault_filter();
+        env.sleep_ms(600_000).await;
+        let view = followed.current();
+        assert_eq!(view.value().unwrap()["bad"], "large");
+        assert!(!view.is_stale() && view.rejected().is_none(), "{view:?}");
+    });
+}
+
+#[test]
+fn a_release_subscriber_reports_the_error_from_ready_and_reads_the_next_release_at_once() {
+    run(async |env| {
+        let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
+        publish_unreadable_release(&env, &releases).await;
+        let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
+        assert!(matches!(followed.ready().await, Err(Error::LostRepeatedly { .. })));
+
+        env.client.connected().await.unwrap();
+        releases.publish(&release("next")).await.unwrap().applied().unwrap();
+        // Far shorter than the back-off.
+        env.sleep_ms(100).await;
+
+        assert_eq!(followed.current().value(), Some(&release("next")));
+    });
+}

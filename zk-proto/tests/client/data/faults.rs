@@ -1,0 +1,199 @@
+//! Fault injection for updates, counters, config releases and bulk writes: the reported outcome
+//! must match the server's state.
+//!
+//! For example, the server applies an update, but the reply is lost. The client may report
+//! `Applied` or `Unknown`, but never `NotApplied`.
+//!
+//! `with_each_refusal_or_write_fault` loses no write in transit, so tests expect the write on the
+//! server even after `Unknown`.
+
+use crate::{
+    prelude::*,
+    support::{
+        fault_injection::{with_each_fault, with_each_refusal_or_write_fault},
+        recipes::settings,
+    },
+};
+
+impl TestEnv {
+    /// Checks that a write is reported as applied, or as `Unknown` after a lost connection.
+    fn expect_applied_or_unknown<T>(&self, outcome: Outcome<T>) {
+        let outcome = outcome.map(|_| ());
+        let was_reply_lost = outcome == Outcome::Unknown && self.has_lost_connection();
+        assert!(outcome == Outcome::Applied(()) || was_reply_lost, "{outcome:?}");
+    }
+
+    /// As `expect_applied_or_unknown`, but first waits until a stalled server has applied a late
+    /// write. The caller can then check the server's data.
+    async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
+        if matches!(outcome, Outcome::Unknown) && self.has_late_write() {
+            self.wait_for_retries().await;
+        }
+        self.expect_applied_or_unknown(outcome);
+    }
+
+    /// Checks that a node exists exactly if its create succeeded. An error that leaves the outcome
+    /// unknown is allowed only after a lost connection.
+    fn expect_result_matches_node<T>(&self, path: &str, result: Result<T, Error>) {
+        if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
+            assert!(self.has_lost_connection());
+        } else {
+            let has_succeeded = self.ok_unless_injected(result).is_some();
+            assert_eq!(has_succeeded, self.data(path).is_some(), "{path}");
+        }
+    }
+}
+
+#[test]
+fn an_update_creates_sets_and_deletes_a_node() {
+    with_each_refusal_or_write_fault(async |env| {
+        for change in [Change::set("first"), Change::set("second"), Change::Delete] {
+            let outcome = env.retry_once(async || update(&env.client, "/a/b", |_| change.clone()).await).await;
+            env.expect_eventually_applied(outcome).await;
+            let change_on_server = match env.data("/a/b") {
+                Some(data) => Change::Set(data),
+                None => Change::Delete,
+            };
+            assert_eq!(change_on_server, change);
+        }
+        let declined = env.retry_once(async || update(&env.client, "/a/b", |_| Change::None).await).await;
+        assert_eq!(declined, Outcome::NotApplied(Reason::Declined));
+    });
+}
+
+#[test]
+fn combined_additions_are_applied_together_or_not_at_all() {
+    with_each_refusal_or_write_fault(async |env| {
+        let number = AtomicNumber::new(&env.client, "/a").unwrap();
+        let add = async |delta| env.retry_once(async || number.add(delta).await).await;
+
+        // A client combines concurrent additions to one number into a single write.
+        let (one, two) = zip(add(1), add(2)).await;
+
+        let total = env.retry_once(async || number.get().await).await;
+        for (delta, outcome) in [(1, one), (2, two)] {
+            if let Some(counted) = outcome.applied() {
+                assert_eq!(counted.after - counted.before, delta);
+            }
+            // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
+            // added.
+            let is_in_total = total & delta != 0;
+            assert!(is_in_total || outcome == Outcome::Unknown, "{total}, {outcome:?}");
+            env.expect_applied_or_unknown(outcome);
+        }
+        // The additions share one write, so both are applied or neither is. This test does not wait
+        // for a late write, so `get` may have read the total before it.
+        assert!(total == 3 || total == 0, "{total}");
+    });
+}
+
+#[test]
+fn a_transaction_moves_data_exactly_once() {
+    with_each_refusal_or_write_fault(async |env| {
+        env.other_client.create("/from", b"job").await.unwrap();
+        let move_job = async |nodes: &mut Transaction| {
+            // Reading a missing node makes the commit verify that it is still missing. Here, its
+            // parent is missing too.
+            assert_eq!(nodes.read("/missing/too").await?, None);
+            let job = nodes.read("/from").await?.expect("the job must not have been moved yet");
+            nodes.write("/to", job)?;
+            nodes.delete("/from")
+        };
+        // No other client writes meanwhile, so there is no conflict for a policy to retry.
+        let outcome = env.retry_once(async || transact(&env.client, RetryPolicy::never(), move_job).await).await;
+        env.expect_eventually_applied(outcome).await;
+
+        let read = async |nodes: &mut Transaction| Ok((nodes.read("/from").await?, nodes.read("/to").await?));
+        let found = env.retry_once(async || transact(&env.client, RetryPolicy::never(), read).await).await;
+        assert_eq!(found, Outcome::Applied((None, Some("job".into()))));
+    });
+}
+
+#[test]
+fn shared_value_and_map_writes_reach_the_server() {
+    with_each_refusal_or_write_fault(async |env| {
+        let value = SharedValue::new(&env.client, "/value", Utf8).unwrap();
+        let outcome = env.retry_once(async || value.set_if_missing(&"first".into()).await).await;
+        // No need to wait for a late write: `set_if_missing` retries while the node is missing.
+        env.expect_applied_or_unknown(outcome);
+        let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
+        let outcome = env.retry_once(async || map.set("a/b", &"first".into()).await).await;
+        env.expect_eventually_applied(outcome).await;
+        assert_eq!([env.data("/value").unwrap(), env.data("/map/a/b").unwrap()], ["first"; 2]);
+        let outcome = env.retry_once(async || map.remove("a/b").await).await;
+        env.expect_eventually_applied(outcome).await;
+        assert_eq!(env.data("/map/a/b"), None);
+    });
+}
+
+#[test]
+fn unique_writes_are_confirmed_after_a_lost_reply() {
+    with_each_refusal_or_write_fault(async |env| {
+        let value = SharedValue::new(&env.client, "/value", Utf8).unwrap().unique_writes();
+        let map = SharedMap::new(&env.client, "/map", Utf8).unwrap().unique_writes();
+        for text in ["first", "second"].map(String::from) {
+            // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
+            env.wait_for_retries().await;
+            let set = env.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
+            assert!(set.applied().is_some() || !env.can_determine_outcome());
+            let set = env.retry_once(async || map.compare_and_set(&map.current(), "a", &text).await).await;
+            assert!(set.applied().is_some() || !env.can_determine_outcome());
+        }
+    });
+}
+
+/// With a `batch` of 1, writing a release takes several transactions.
+async fn publish_two_releases(env: TestEnv, batch: usize) {
+    let ours = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
+    let theirs = ConfigReleases::new(&env.other_client, "/a", RawSettings).unwrap().follow().unwrap();
+    for value in ["first", "second"] {
+        let outcome = env.retry_once(async || ours.publish(&settings(value)).await).await;
+        if outcome == Outcome::Unknown {
+            assert!(!env.can_determine_outcome());
+            // The check below needs the old release to be gone. After `Unknown`, `publish` may not
+            // have pruned it.
+            ours.prune().await.unwrap();
+        }
+        env.expect_applied_or_unknown(outcome);
+        env.wait_for_retries().await;
+        assert_eq!(theirs.current().value(), Some(&settings(value)));
+        assert_eq!(env.children("/a/releases").len(), 1, "an old or partly written release is left");
+    }
+    // Expose `list` and `switch_to` to faults too. The only release left is the current one.
+    let names = env.retry_once(async || ours.list().await).await;
+    let outcome = env.retry_once(async || ours.switch_to(&names[0]).await).await;
+    env.expect_applied_or_unknown(outcome);
+}
+
+#[test]
+fn a_small_release_replaces_the_previous_one() {
+    with_each_refusal_or_write_fault(|env| publish_two_releases(env, 10));
+}
+
+#[test]
+fn a_multi_transaction_release_replaces_the_previous_one() {
+    with_each_refusal_or_write_fault(|env| publish_two_releases(env, 1));
+}
+
+#[test]
+fn bulk_writes() {
+    with_each_fault(async |env| {
+        let paths = ["/a", "/b", "/c"];
+        let mut writes = BulkWrites::new(&env.client, paths.map(|path| Op::create(path, b"")));
+        for path in paths {
+            env.expect_result_matches_node(path, writes.next().await.unwrap().result);
+        }
+    });
+}
+
+#[test]
+fn batched_writes() {
+    with_each_fault(async |env| {
+        let batcher = WriteBatcher::new(&env.client);
+        let write = async |path: &str| env.expect_result_matches_node(path, batcher.write(Op::create(path, b"")).await);
+        // A write that fails must not affect the others in its batch.
+        let fail = async { assert!(batcher.write(Op::delete("/missing", None)).await.is_err()) };
+        zip(zip(write("/a"), write("/b")), zip(fail, write("/c"))).await;
+        write("/d").await;
+    });
+}

@@ -1,0 +1,38 @@
+//! Shared values, maps, numbers and releases, updates, and operations on whole trees.
+
+mod codecs;
+#[cfg(feature = "test-hooks")]
+mod combining;
+#[cfg(feature = "test-hooks")]
+mod configuration;
+#[cfg(feature = "test-hooks")]
+mod contention;
+mod created_nodes;
+mod created_stats;
+mod debug_output;
+mod deletions;
+mod disconnecting_reads;
+mod faults;
+mod idempotent;
+#[cfg(feature = "test-hooks")]
+mod lagging_servers;
+mod late_writes;
+mod load;
+mod lost_bursts;
+#[cfg(feature = "test-hooks")]
+mod lost_sessions;
+mod outcomes;
+mod panicking_codecs;
+mod protected;
+mod receipts;
+mod refusals;
+#[cfg(feature = "test-hooks")]
+mod releases;
+#[cfg(feature = "test-hooks")]
+mod shared_writes;
+#[cfg(feature = "test-hooks")]
+mod transactions;
+#[cfg(feature = "test-hooks")]
+mod tree_walks;
+#[cfg(feature = "test-hooks")]
+mod write_batcher;

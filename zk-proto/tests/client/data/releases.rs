@@ -1,0 +1,115 @@
+//! Edge cases of `ConfigReleases`, which publishes several settings as one *release*.
+//!
+//! Publishing the settings `a` and `b` at `/config` creates `/config/releases/<name>` with these
+//! two children. The *pointer*, `/config/current`, then names that release. `follow` returns a
+//! subscriber, which reads the pointer and loads the release.
+
+use tokio::time::{sleep, timeout};
+use zk_proto::{
+    Acl, AuthInfo, Bytes, Error, ErrorCode,
+    code::OpCode,
+    recipes::{ConfigReleases, Outcome, RawSettings, Settings, SharedValue, Utf8},
+};
+
+use crate::support::{
+    cluster::{MINUTE, SECOND},
+    edge_cases::cluster_and_two_clients,
+};
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_value_reports_no_auth() {
+    let (cluster, client, operator) = cluster_and_two_clients().await;
+    operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
+    operator.create("/config", b"").await.unwrap();
+    operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();
+
+    let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
+    let subscriber = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
+
+    let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+
+    // Now the pointer is readable, but the release that it names is not.
+    let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
+    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else {
+        panic!("not published")
+    };
+    operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
+    let subscriber = releases(&client).follow().unwrap();
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+    // A reconnect must not clear the error.
+    cluster.cut_connections();
+    sleep(MINUTE).await;
+    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+}
+
+fn settings() -> Settings {
+    Settings::from(["a", "b", "c"].map(|key| (key.to_string(), Bytes::from(key))))
+}
+
+/// A publisher that loses the race for the pointer must retry with the release that it has already
+/// written, instead of writing all settings again.
+#[tokio::test(start_paused = true)]
+async fn publishers_that_race_write_a_large_release_once_each() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    // With some latency, the publishers overlap, and conflict when they set the pointer.
+    cluster.delay_replies(SECOND / 100);
+    // A release is large if it needs several transactions, which `batch(1)` forces for our three
+    // settings. It is then written before the pointer is set, so a publisher that loses the race
+    // can reuse it. `keep(100)` prevents the deletion of old releases.
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap().batch(1).keep(100);
+    let mut publishers = tokio::task::JoinSet::new();
+    for releases in std::iter::repeat_n(releases, 10) {
+        publishers.spawn(async move { releases.publish(&settings()).await });
+    }
+
+    assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
+
+    let parent_stat = cluster.get("/config/releases").unwrap().1;
+    assert_eq!(parent_stat.num_children, 10);
+    // Ten child changes in all: no release was deleted and written again.
+    assert_eq!(parent_stat.cversion, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(name)) = releases.publish(&settings()).await else { panic!("not published") };
+    let setting = format!("/config/releases/{name}/b");
+    // The pointer now names an incomplete release, which subscribers reject.
+    operator.delete(&setting).await.unwrap();
+    let subscriber = releases.follow().unwrap();
+    assert!(subscriber.ready().await.unwrap().rejected().is_some());
+
+    operator.create(&setting, b"b").await.unwrap();
+    // The pointer does not change. Allow ample time for the subscriber to notice the repair.
+    sleep(MINUTE).await;
+
+    assert_eq!(subscriber.current().value(), Some(&settings()));
+}
+
+/// Subscribers would reject a release that lacks a setting.
+#[tokio::test(start_paused = true)]
+async fn a_damaged_release_cannot_be_made_current() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
+    let Ok(Outcome::Applied(old)) = releases.publish(&settings()).await else { panic!("not published") };
+    // A second release becomes current, so switching to `old` would be a rollback.
+    _ = releases.publish(&settings()).await.unwrap();
+    operator.delete(&format!("/config/releases/{old}/b")).await.unwrap();
+
+    assert!(matches!(releases.switch_to(&old).await, Ok(Outcome::NotApplied(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn publish_retries_in_a_new_session_after_an_expiry() {
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    // This recipe's root is `/`, so its pointer is `/current`. The pointer names no release yet.
+    client.create("/current", b"").await.unwrap();
+    let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
+
+    cluster.expire_before(OpCode::Multi);
+    assert!(releases.publish(&settings()).await.unwrap().applied().is_some());
+}

@@ -1,0 +1,40 @@
+//! A call that times out leaves no container behind.
+
+use tokio::time::sleep;
+use zk_proto::{
+    client::Builder,
+    recipes::{Group, Lock, Semaphore},
+};
+use zk_testing::tokio::Cluster;
+
+use crate::support::cluster::SECOND;
+
+/// A server deletes an empty container only if it has had a child. So if a call is cancelled just
+/// after creating its container, the client must add and remove a child in the background.
+#[tokio::test(start_paused = true)]
+async fn a_call_that_times_out_leaves_no_container() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let builder = Builder::new("cluster").unwrap().container_ancestors();
+    let with_ancestors = cluster.connect_with(builder).await.unwrap();
+    client.create("/all", b"").await.unwrap();
+    cluster.delay_replies(SECOND / 10);
+
+    // Time out after each half round trip, up to ten round trips, to interrupt the calls at each of
+    // their requests.
+    for step in 0..20 {
+        let limit = SECOND / 20 * step;
+        drop(Lock::new(&client, &format!("/all/l{step}")).unwrap().acquire_timeout(limit).await.unwrap());
+        drop(Semaphore::new(&client, &format!("/all/s{step}"), 1).unwrap().acquire_timeout(limit).await.unwrap());
+        drop(Lock::new(&with_ancestors, &format!("/all/a{step}/b/l")).unwrap().acquire_timeout(limit).await.unwrap());
+        let member = Group::new(&client, &format!("/all/g{step}")).unwrap().join("me", b"").unwrap();
+        sleep(limit).await;
+        drop(member);
+        // Ample time for the background cleanup.
+        sleep(5 * SECOND).await;
+    }
+    // Give the server time to delete the empty containers.
+    sleep(600 * SECOND).await;
+
+    assert_eq!(cluster.children("/all").unwrap(), [""; 0]);
+}

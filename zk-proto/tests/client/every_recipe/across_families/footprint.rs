@@ -1,0 +1,59 @@
+//! The sizes of the recipes' futures, and what a boxed one does before its first poll.
+
+use crate::{prelude::*, support::footprint::assert_size};
+
+/// A caller's future contains those that it awaits, so each of its tasks pays for them.
+#[test]
+fn the_futures_of_common_recipes_are_small() {
+    const MAX_BYTES: usize = 512;
+    run(async |env| {
+        let client = &env.client;
+        let lock = Lock::new(client, "/lock").unwrap();
+        assert_size(lock.acquire(), MAX_BYTES);
+        assert_size(lock.try_acquire(), MAX_BYTES);
+        assert_size(lock.acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(lock.acquire().await.unwrap().release(), MAX_BYTES);
+
+        let rw_lock = RwLock::new(client, "/rw").unwrap();
+        assert_size(rw_lock.read_timeout(SECOND), MAX_BYTES);
+        assert_size(rw_lock.write_timeout(SECOND), MAX_BYTES);
+        assert_size(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire_timeout(SECOND), MAX_BYTES);
+        let semaphore = Semaphore::new(client, "/semaphore", 2).unwrap();
+        assert_size(semaphore.acquire(), MAX_BYTES);
+        assert_size(semaphore.acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(DoubleBarrier::new(client, "/barrier", 2).unwrap().enter_timeout(SECOND), MAX_BYTES);
+
+        let queue = Queue::new(client, "/queue").unwrap();
+        assert_size(queue.put(b""), MAX_BYTES);
+        assert_size(queue.take(), MAX_BYTES);
+        assert_size(queue.try_take(), MAX_BYTES);
+        let work = WorkQueue::new(client, "/work").unwrap();
+        assert_size(work.take(), MAX_BYTES);
+        assert_size(work.take_timeout(SECOND), MAX_BYTES);
+        assert_size(work.try_take(), MAX_BYTES);
+
+        assert_size(SharedValue::new(client, "/value", Utf8).unwrap().set(&String::new()), MAX_BYTES);
+        assert_size(AtomicNumber::new(client, "/number").unwrap().add(1), MAX_BYTES);
+    });
+}
+
+/// Recipes keep their futures small by boxing the work. They must still be lazy like any future.
+#[test]
+fn a_boxed_call_does_nothing_before_its_first_poll() {
+    run(async |env| {
+        let guard = Lock::new(&env.client, "/held").unwrap().acquire().await.unwrap();
+        let lock = Lock::new(&env.client, "/lock").unwrap();
+        let queue = Queue::new(&env.client, "/queue").unwrap();
+        let number = AtomicNumber::new(&env.client, "/number").unwrap();
+        // Both waits just give the client ample time to send whatever it has queued.
+        env.wait_for_retries().await;
+        // Ignore the periodic `sync` that the client sends while it holds `guard`.
+        let requests = || env.requests().iter().filter(|request| request.op != OpCode::Sync).count();
+        let requests_before = requests();
+
+        let _calls = (guard.release(), lock.acquire(), queue.put(b""), queue.take_timeout(SECOND), number.add(1));
+        env.wait_for_retries().await;
+
+        assert_eq!(requests(), requests_before);
+    });
+}

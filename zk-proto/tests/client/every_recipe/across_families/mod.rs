@@ -1,0 +1,17 @@
+//! Tests that each use recipes of several families.
+
+#[cfg(feature = "test-hooks")]
+mod containers;
+mod created_nodes;
+mod debug_output;
+mod event_streams;
+mod footprint;
+#[cfg(feature = "test-hooks")]
+mod keeper;
+mod late_writes;
+mod outcomes;
+mod refusals;
+mod repeated_calls;
+mod request_timeout;
+mod requests;
+mod withheld_events;

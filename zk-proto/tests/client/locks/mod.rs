@@ -1,0 +1,40 @@
+//! Locks, semaphores, leases and barriers.
+
+mod aged_paths;
+#[cfg(feature = "test-hooks")]
+mod contention;
+#[cfg(feature = "test-hooks")]
+mod crashes;
+mod created_nodes;
+#[cfg(feature = "test-hooks")]
+mod edge_cases;
+mod faults;
+#[cfg(feature = "test-hooks")]
+mod full_keeper;
+mod guarded_work;
+#[cfg(feature = "test-hooks")]
+mod handover;
+#[cfg(feature = "test-hooks")]
+mod keeper;
+#[cfg(feature = "test-hooks")]
+mod lagging_servers;
+mod late_writes;
+mod load;
+#[cfg(feature = "test-hooks")]
+mod lock_paths;
+#[cfg(feature = "test-hooks")]
+mod lost_guards;
+mod moved_sessions;
+mod node_prefix;
+mod outages;
+mod refusals;
+mod request_timeout;
+mod requests;
+mod restores;
+#[cfg(feature = "test-hooks")]
+mod semaphore_maximum;
+#[cfg(feature = "test-hooks")]
+mod silent_servers;
+mod stay_in_session;
+mod try_acquire;
+mod withheld_events;

@@ -1,0 +1,190 @@
+//! Locks during [outages](crate::support::outages), most of which the session survives.
+
+use crate::{prelude::*, support::outages::run_until_idle};
+
+#[test]
+fn a_guard_survives_if_the_server_is_back_shortly_before_its_deadline() {
+    run_with_short_session(async |env| {
+        let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        // Reconnect delays are random, so try many outages. Each leaves the client only 300 ms to
+        // reconnect and confirm its session.
+        for _ in 0..40 {
+            let until_shortly_before_deadline = async {
+                let deadline = guard.valid_until().unwrap();
+                env.other_client.sleep_until(deadline - Duration::from_millis(300)).await.unwrap();
+            };
+            env.while_disconnected(until_shortly_before_deadline).await;
+            // Go past both the old deadline and the session timeout, which is 2.5 s later.
+            env.sleep_ms(3_000).await;
+
+            assert_eq!(guard.status(), LockStatus::Held);
+        }
+    });
+}
+
+#[test]
+fn reacquiring_after_a_presumed_loss_waits_for_the_session_timeout() {
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap();
+        let guard = lock.acquire().await.unwrap();
+        assert_eq!(env.while_disconnected(guard.lost()).await, Loss::Presumed);
+
+        // `guard` still exists, but `lost()` has returned, so the client will delete its node.
+        let took = timed(&env, async { assert_eq!(lock.acquire().await.unwrap().session(), guard.session()) }).await;
+
+        // The rest of the session timeout: 10 s - 7.5 s.
+        assert_eq!(took, SECOND * 5 / 2);
+        assert_eq!(env.client.last_lapse(), Some(Lapse::Disconnected));
+    });
+}
+
+/// Acquires a guard, loses it while the driver is blocked, and acquires again before the driver has
+/// run.
+fn assert_reacquires<T>(status_of: impl Fn(&T) -> LockStatus, acquire: impl AsyncFn(&Client) -> T) {
+    run_with_short_session(async |env| {
+        let lost = acquire(&env.client).await;
+        let session = env.client.session();
+        run_until_idle(&env).await;
+        env.block_driver();
+        // With the 1 ms above, 8 s pass: the guard is lost, but the session is alive.
+        env.sleep_ms(7_999).await;
+        env.unblock_driver();
+        assert_eq!(status_of(&lost), LockStatus::Lost(Loss::Presumed));
+
+        let took = timed(&env, acquire(&env.client)).await;
+
+        // 8 s of the session timeout had passed, and the old node stays for the remaining 2 s.
+        assert_eq!(took.as_secs(), 2);
+        assert_eq!(env.client.session(), session);
+    });
+}
+
+#[test]
+fn acquiring_again_deletes_the_nodes_of_a_guard_that_has_reported_its_loss() {
+    assert_reacquires(LockGuard::status, async |client| Lock::new(client, "/l").unwrap().acquire().await.unwrap());
+    let writer_status = |guard: &WriteGuard| guard.status();
+    assert_reacquires(writer_status, async |client| RwLock::new(client, "/l").unwrap().write().await.unwrap());
+    // If one call has acquired several nodes, a report for one of them counts for all.
+    let first_status = |all: &MultiLockGuard| all.get("/l").unwrap().status();
+    assert_reacquires(first_status, async |client| {
+        MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()
+    });
+    let last_status = |leases: &Vec<Lease>| leases[1].status();
+    assert_reacquires(last_status, async |client| {
+        Semaphore::new(client, "/s", 2).unwrap().acquire_many(2).await.unwrap()
+    });
+    // The rule also holds under a chroot, and for `try_acquire`, which gets `None` until the old
+    // node is deleted.
+    assert_reacquires(LockGuard::status, async |client| {
+        let lock = Lock::new(&client.chroot("/app").unwrap(), "/l").unwrap();
+        loop {
+            match lock.try_acquire().await.unwrap() {
+                Some(guard) => return guard,
+                None => client.sleep(SECOND / 2).await.unwrap(),
+            }
+        }
+    });
+}
+
+/// An acquire frees a lost guard's node only if it is for the same path, and starts after the guard
+/// has reported its loss. Neither the earlier waiter nor the acquire of `/l2` qualifies.
+#[test]
+fn neither_an_earlier_waiter_nor_an_acquire_of_another_path_deletes_a_lost_guards_node() {
+    run_with_short_session(async |env| {
+        let lock = Lock::new(&env.client, "/l").unwrap();
+        let guard = lock.acquire().await.unwrap();
+        let waiter = env.spawn(async move { lock.acquire().await });
+        env.while_disconnected(env.sleep_ms(8_000)).await;
+
+        let _other = Lock::new(&env.client, "/l2").unwrap().acquire().await.unwrap();
+        env.sleep_ms(60_000).await;
+
+        assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
+        assert!(!waiter.is_finished());
+        drop(guard);
+        assert!(waiter.await.is_ok());
+    });
+}
+
+#[test]
+fn a_guard_lost_while_the_driver_is_blocked_reports_a_late_confirmation() {
+    // The session survives the shorter pause, and expires during the longer one.
+    for (blocked_ms, checks_while_blocked) in [(8_000, true), (8_000, false), (30_000, true), (30_000, false)] {
+        run_with_short_session(async |env| {
+            let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+            run_until_idle(&env).await;
+            env.block_driver();
+            env.sleep_ms(blocked_ms).await;
+            let status = || (guard.status(), env.client.last_lapse());
+            // `Late` blames no server. It means only that the session was not confirmed in time,
+            // here because the client itself did not run.
+            let expected = (LockStatus::Lost(Loss::Presumed), Some(Lapse::Late));
+
+            if checks_while_blocked {
+                assert_eq!(status(), expected);
+            }
+            env.unblock_driver();
+            env.wait_for_retries().await;
+
+            assert_eq!(status(), expected);
+            assert_eq!(env.client.metrics().locks_lost, 1);
+        });
+    }
+}
+
+/// `or` polls `lost()` before the work. The driver is blocked and cannot announce the loss, so
+/// `lost()` must itself notice that the deadline has passed, before the work resumes.
+#[test]
+fn lost_wins_the_race_against_the_work_even_if_the_driver_is_blocked() {
+    run_with_short_session(async |env| {
+        let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        let work = async {
+            env.block_driver();
+            env.sleep_ms(30_000).await;
+            panic!("the work has taken a step after the loss");
+        };
+
+        assert_eq!(smol::future::or(guard.lost(), work).await, Loss::Presumed);
+    });
+}
+
+/// The lock is granted in one session, but the program gets the guard only during an outage of the
+/// next session. The guard must report that its own session is over, and not a presumed loss.
+#[test]
+fn a_guard_of_an_ended_session_keeps_that_cause_during_an_outage_of_the_next_session() {
+    run_with_short_session(async |env| {
+        // With the parent in place, one poll sends all the requests that the acquire needs.
+        env.other_client.create("/l", b"").await.unwrap();
+        let lock = Lock::new(&env.client, "/l").unwrap();
+        let mut acquire = Box::pin(lock.acquire());
+        // The replies that grant the lock arrive, but the program does not poll the call.
+        assert!(poll_once(&mut acquire).await.is_none());
+        env.wait_for_retries().await;
+        env.expire(&env.client);
+        // The client starts a new session, and then has an outage of well over 7.5 s.
+        env.sleep_ms(3_000).await;
+        env.cut_network();
+        env.sleep_ms(20_000).await;
+
+        let guard =
+            poll_once(&mut acquire).await.expect("the acquire should complete from its earlier replies").unwrap();
+        // The cause must not change to `Presumed` as the outage continues.
+        env.sleep_ms(1_000).await;
+
+        assert_eq!(guard.status(), LockStatus::Lost(Loss::SessionOver));
+    });
+}
+
+#[test]
+fn a_guard_that_is_lost_on_an_open_connection_says_why() {
+    run_with_short_session(async |env| {
+        let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        env.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp);
+
+        assert_eq!(guard.lost().await, Loss::Presumed);
+
+        assert_eq!(env.client.last_lapse(), Some(Lapse::Throttled));
+        // `last_loss` is about connections, and none was lost.
+        assert_eq!(env.client.last_loss(), None);
+    });
+}

@@ -1,0 +1,33 @@
+//! Queues and work queues.
+
+mod aged_paths;
+#[cfg(feature = "test-hooks")]
+mod busy_queues;
+mod cached_lists;
+#[cfg(feature = "test-hooks")]
+mod crashes;
+mod debug_output;
+#[cfg(feature = "test-hooks")]
+mod delayed_items;
+mod diverted_items;
+#[cfg(feature = "test-hooks")]
+mod edge_cases;
+mod faults;
+#[cfg(feature = "test-hooks")]
+mod full_queues;
+#[cfg(feature = "test-hooks")]
+mod keeper;
+mod late_writes;
+mod layouts;
+#[cfg(feature = "test-hooks")]
+mod long_queues;
+mod lost_bursts;
+mod outages;
+mod outcomes;
+mod receipts;
+mod refusals;
+mod request_timeout;
+mod returned_items;
+#[cfg(feature = "test-hooks")]
+mod waiting_workers;
+mod withheld_events;

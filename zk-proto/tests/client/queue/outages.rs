@@ -1,0 +1,20 @@
+//! A worker's claim during an [outage](crate::support::outages) that the session survives.
+
+use crate::prelude::*;
+
+#[test]
+fn a_worker_can_ack_its_item_after_seeing_a_presumed_loss() {
+    run_with_short_session(async |env| {
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        env.while_disconnected(env.sleep_ms(8_000)).await;
+
+        assert_eq!(delivery.status(), LockStatus::Lost(Loss::Presumed));
+        // Unlike an acquire, a new take does not delete the old claim node. The only item stays
+        // claimed, so the take times out, and the first delivery can still be acknowledged.
+        assert!(env.client.timeout(30 * SECOND, queue.take()).await.is_err());
+
+        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+    });
+}

@@ -1,0 +1,105 @@
+//! Queues while the server [keeps refusing requests](crate::support::refusals).
+
+use std::convert::identity;
+
+use crate::prelude::*;
+
+async fn put_and_take(queue: &WorkQueue) -> Delivery {
+    assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+    queue.take().await.unwrap()
+}
+
+/// An ack is a transaction that checks the worker's claim node, and deletes the item and the claim.
+/// Losing its reply must not hide that the server has refused it.
+#[test]
+fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
+    run(async |env| {
+        let queue = WorkQueue::new(&env.client, "/a").unwrap();
+        let delivery = put_and_take(&queue).await;
+        env.forbid(delivery.claim(), Perms::READ).await;
+        env.set_fault_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::Disconnect(Lost::Reply)));
+
+        // The ack's check of the claim needs read permission, so the item stays in the queue.
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(queue.len().await, Ok(1));
+    });
+}
+
+#[test]
+fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
+    run(async |env| {
+        let delivery = put_and_take(&WorkQueue::new(&env.client, "/a").unwrap().layout(WorkLayout::Kazoo)).await;
+        env.forbid(delivery.claim(), Perms::READ).await;
+        env.other_client.delete(delivery.item().path()).await.unwrap();
+
+        // The ack checks the claim first, so it fails before it can find that the item is gone.
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+    });
+}
+
+/// An ack expects the version that the item had at delivery. A mismatch means that another worker
+/// has claimed the item, or that a new item has taken its name. Only reading the item can tell
+/// which, so the ack reports the refused read.
+#[test]
+fn an_ack_does_not_guess_why_an_unreadable_item_has_another_version() {
+    run(async |env| {
+        // `divert_after` counts deliveries by writing to the item, which raises its version. The
+        // replacement below therefore has another version than the ack expects.
+        let queue = WorkQueue::new(&env.client, "/a").unwrap().layout(WorkLayout::Kazoo).divert_after(3);
+        let delivery = put_and_take(&queue).await;
+        env.other_client.delete(delivery.item().path()).await.unwrap();
+        env.other_client.create(delivery.item().path(), b"another").await.unwrap();
+        env.forbid(delivery.item().path(), Perms::READ).await;
+
+        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+    });
+}
+
+#[test]
+fn an_in_turn_consumer_can_take_although_the_quota_is_full() {
+    run(async |env| {
+        let queue = Queue::new(&env.client, "/a/queue").unwrap().in_turn();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        // `/a`, the queue and its item fill the quota, so the consumer cannot create the lock node
+        // with which consumers take turns. That lock only saves wake-ups, so the take skips it.
+        env.set_quota(3).await;
+
+        assert!(queue.take().await.is_ok());
+    });
+}
+
+/// ClickHouse Keeper keeps the old session alive, so the lost delete can still remove the item.
+#[test]
+fn a_take_is_unknown_if_its_lost_delete_is_refused_in_a_new_session() {
+    run_unconnected(Version::Keeper26, identity, async |env| {
+        env.connect().await;
+        let queue = Queue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        let mut faults = [Fault::Disconnect(Lost::Request), Fault::Refuse(ErrorCode::NoAuth)].into_iter();
+        env.set_fault_filter(move |_, request| if request.op == OpCode::Delete { faults.next() } else { None });
+
+        let taken = queue.take().await;
+
+        assert!(matches!(taken, Ok(Taken::Unknown(_))), "{taken:?}");
+        assert_eq!(env.faults().len(), 2);
+    });
+}
+
+#[test]
+fn a_worker_backs_off_after_a_throttled_claim_whatever_the_rest_of_its_batch_gets() {
+    for second in [ErrorCode::ThrottledOp, ErrorCode::QuotaExceeded] {
+        run(async |env| {
+            let queue = WorkQueue::new(&env.client, "/q").unwrap();
+            assert_eq!(queue.put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
+            // The worker loses the first item, so it claims the other two in one batch.
+            let lost_race = Fault::RefuseEntry(1, ErrorCode::NodeExists);
+            let mut faults = [lost_race, Fault::Refuse(ErrorCode::ThrottledOp), Fault::Refuse(second)].into_iter();
+            env.set_fault_filter(move |_, request| if request.op == OpCode::Multi { faults.next() } else { None });
+
+            let took = timed(&env, async { queue.take().await.unwrap() }).await;
+
+            assert_eq!(env.faults().len(), 3);
+            assert!(!took.is_zero(), "no back-off before {second:?}");
+        });
+    }
+}

@@ -1,0 +1,11 @@
+//! A client's sessions, their authentication, its server list and its metrics.
+
+mod follow_ensemble;
+#[cfg(feature = "test-hooks")]
+mod keeper;
+#[cfg(feature = "test-hooks")]
+mod prometheus;
+#[cfg(feature = "test-hooks")]
+mod resumption;
+mod sasl;
+mod sessions;
