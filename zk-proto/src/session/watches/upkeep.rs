@@ -40,6 +40,9 @@ impl<T, W: Clone> Session<T, W> {
         // Events have a zxid only since 3.9.
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
         let may_be_catch_up = self.may_be_catch_up(zxid);
+        if may_be_catch_up && kind == WatchedEventKind::NodeDeleted && self.is_repeated_deletion(&path) {
+            return Ok(());
+        }
         let emit_event = |watch, event| {
             self.stats.watch_events += 1;
             self.events.push_back(Event::Watch { watch, event });
@@ -56,6 +59,18 @@ impl<T, W: Clone> Session<T, W> {
     /// one-shot watches in place, so the registry must not count them as used up.
     fn may_be_catch_up(&self, event_zxid: Option<Zxid>) -> bool {
         event_zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.awaits_single_watch_reply())
+    }
+
+    /// Returns whether a `NodeDeleted` is the catch-up event of a child tracker's `setWatches`, for
+    /// a deletion that the watches have already got.
+    fn is_repeated_deletion(&mut self, server_path: &str) -> bool {
+        let Phase::Ready(ready) = &self.phase else { return false };
+        let Some(Owner::Session(Internal::SetTrackerWatch(tracker))) =
+            ready.in_flight.front().map(|entry| &entry.owner)
+        else {
+            return false;
+        };
+        self.watches.get_or_create().repeats_deletion(*tracker, server_path)
     }
 
     /// Handles the reply to a request with a watch. Only the reply shows whether the server has set

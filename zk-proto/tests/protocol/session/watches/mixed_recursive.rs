@@ -168,6 +168,54 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
     }
 }
 
+/// A `setWatches` for a missing node causes a `NodeDeleted` of its own, which never has a zxid.
+#[test]
+fn a_deletion_just_before_the_child_watch_is_set_is_reported_once() {
+    // With a zxid, the server turns out to be 3.9 only at the deletion.
+    for (zxid, has_child) in [(NO_ZXID, false), (NO_ZXID, true), (EVENT_ZXID, false), (EVENT_ZXID, true)] {
+        let (mut pair, set) = setting_child_watch();
+        if has_child {
+            pair.deliver(&event_frame(EventType::NodeDeleted, "/a/b", zxid));
+            pair.take_events();
+        }
+        pair.deliver(&event_frame(EventType::NodeDeleted, "/a", zxid));
+        assert_eq!(pair.take_events(), ["node: NodeDeleted /a", "tree: NodeDeleted /a"]);
+
+        pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+        pair.answer(&set, &[]);
+
+        assert_eq!(pair.take_events(), [] as [&str; 0]);
+    }
+}
+
+#[test]
+fn other_deletions_just_before_the_child_watch_is_set_are_all_reported() {
+    let (mut pair, _) = setting_child_watch();
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+    pair.take_events();
+
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/other", NO_ZXID));
+    assert_eq!(pair.take_events(), ["other: NodeDeleted /other"]);
+
+    for kind in [EventType::NodeCreated, EventType::NodeDeleted] {
+        pair.deliver(&event_frame(kind, "/a", NO_ZXID));
+        assert_eq!(pair.take_events(), [format!("node: {kind:?} /a"), format!("tree: {kind:?} /a")]);
+    }
+}
+
+/// Returns a session with "node" and "tree" on `/a`, and its unanswered request for a child watch.
+fn setting_child_watch() -> (Pair, ReceivedRequest) {
+    let mut pair = connected_to(Before3_9);
+    set_watch(&mut pair, &recursive("/other"), "other");
+    set_watch(&mut pair, &persistent("/a"), "node");
+    set_watch(&mut pair, &recursive("/a"), "tree");
+    let read = pair.expect_request(OpCode::Exists);
+    pair.answer(&read, &record(&Stat { pzxid: Zxid(1), ..Stat::default() }));
+    let set = pair.expect_request(OpCode::SetWatches);
+    pair.take_events();
+    (pair, set)
+}
+
 /// Deletes `/a`, and creates it again with an unreadable child. The watch "node" must report the
 /// child.
 fn recreate_node_with_unreadable_child(pair: &mut Pair) {
