@@ -64,7 +64,8 @@ impl Worker<IdempotentWrites> {
                 (Some(_), _) => Step::Delete,
             };
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
-            stat = written;
+            // `check_version` has judged the returned version. Go on with the node's real one.
+            stat = written.map(|stat| Stat { version: self.version_of(path).unwrap_or(stat.version), ..stat });
             // No other task writes this node. So a change during the pause can only be a lost
             // attempt that was applied after its call had returned.
             let zxid_at_return = self.last_committed();
@@ -89,6 +90,7 @@ impl Worker<IdempotentWrites> {
         match &result {
             Ok(stat) => {
                 self.check_state(path, data.as_bytes(), *stat);
+                self.check_version(path, step, *stat);
                 self.count(step.counter());
                 self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
             }
@@ -137,6 +139,21 @@ impl Worker<IdempotentWrites> {
             (Some(_), None) | (None, Some(_)) => false,
         };
         self.require(is_valid, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
+    }
+
+    /// Checks that a call has returned the node's version. A set without an expected version may
+    /// be applied twice. If no server answers the read after that, it returns the older version,
+    /// as the docs of `IdempotentCall` say.
+    fn check_version(&self, path: &str, step: Step, stat: Option<Stat>) {
+        let returned = stat.map(|stat| stat.version);
+        let actual = self.version_of(path);
+        let may_be_older = matches!(step, Step::Set) && !self.client.state().is_connected();
+        let is_valid = returned == actual || (may_be_older && returned < actual);
+        self.require(is_valid, || format!("{step:?} has returned version {returned:?}, but {path} has {actual:?}"));
+    }
+
+    fn version_of(&self, path: &str) -> Option<i32> {
+        self.oracle(|oracle| oracle.node(path).map(|node| node.version))
     }
 
     /// Fails the run if the ensemble has committed a change of `path` after `since`.
