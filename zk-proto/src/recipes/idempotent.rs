@@ -110,7 +110,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// * With a version, the call does not wait if only one attempt was lost, and that attempt is known
 ///   to have been applied.
 /// * Without a version, the late write may be applied after the resend. So the call reads the
-///   node's `Stat` after the wait. If that takes over a second, it returns the resend's `Stat`.
+///   node's `Stat` after the wait. If that read fails or takes over a second, it returns the
+///   resend's `Stat`.
 ///
 /// # Errors
 ///

@@ -90,7 +90,7 @@ impl Worker<IdempotentWrites> {
         match &result {
             Ok(stat) => {
                 self.check_state(path, data.as_bytes(), *stat);
-                self.check_version(path, step, *stat);
+                self.check_version(&scope, path, step, *stat);
                 self.count(step.counter());
                 self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
             }
@@ -142,12 +142,13 @@ impl Worker<IdempotentWrites> {
     }
 
     /// Checks that a call has returned the node's version. A set without an expected version may
-    /// be applied twice. If no server answers the read after that, it returns the older version,
-    /// as the docs of `IdempotentCall` say.
-    fn check_version(&self, path: &str, step: Step, stat: Option<Stat>) {
+    /// be applied twice. If the read after that is denied or unanswered, it returns the older
+    /// version, as the docs of `IdempotentCall` say.
+    fn check_version(&self, scope: &CallScope, path: &str, step: Step, stat: Option<Stat>) {
         let returned = stat.map(|stat| stat.version);
         let actual = self.version_of(path);
-        let may_be_older = matches!(step, Step::Set) && !self.client.state().is_connected();
+        let was_denied = self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
+        let may_be_older = matches!(step, Step::Set) && (was_denied || !self.client.state().is_connected());
         let is_valid = returned == actual || (may_be_older && returned < actual);
         self.require(is_valid, || format!("{step:?} has returned version {returned:?}, but {path} has {actual:?}"));
     }
