@@ -142,13 +142,15 @@ impl Worker<IdempotentWrites> {
     }
 
     /// Checks that a call has returned the node's version. A set without an expected version may
-    /// be applied twice. If the read after that is denied or unanswered, it returns the older
+    /// be applied twice. If the read after that is refused or unanswered, it returns the older
     /// version, as the docs of `IdempotentCall` say.
     fn check_version(&self, scope: &CallScope, path: &str, step: Step, stat: Option<Stat>) {
         let returned = stat.map(|stat| stat.version);
         let actual = self.version_of(path);
-        let was_denied = self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth));
-        let may_be_older = matches!(step, Step::Set) && (was_denied || !self.client.state().is_connected());
+        let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
+        let was_refused = was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::ThrottledOp);
+        let may_be_unanswered = !self.client.state().is_connected() || self.client.metrics().in_flight > 0;
+        let may_be_older = matches!(step, Step::Set) && (was_refused || may_be_unanswered);
         let is_valid = returned == actual || (may_be_older && returned < actual);
         self.require(is_valid, || format!("{step:?} has returned version {returned:?}, but {path} has {actual:?}"));
     }
