@@ -4,7 +4,7 @@
 //! A lost reply must not fail such a call. When it succeeds, the node is in the requested state,
 //! and stays so until the task's next call: no lost attempt may land later.
 
-use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
+use zk_proto::{SessionId, Zxid, client::Error, code::ErrorCode, record::Stat};
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
@@ -82,6 +82,7 @@ impl Worker<IdempotentWrites> {
         let scope = self.call_scope(&[path]);
         let data = format!("{:?}", self.now());
         let zxid_at_call = self.last_committed();
+        let session = self.client.session();
         let disconnects = self.client.metrics().links_lost;
 
         let result = self.write(path, step, data.as_bytes()).await;
@@ -90,7 +91,8 @@ impl Worker<IdempotentWrites> {
         match &result {
             Ok(stat) => {
                 self.check_state(path, data.as_bytes(), *stat);
-                self.check_version(&scope, path, step, *stat);
+                let may_be_older = matches!(step, Step::Set) && self.may_have_failed_to_read(&scope, session);
+                self.check_version(path, *stat, may_be_older);
                 self.count(step.counter());
                 self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
             }
@@ -141,18 +143,23 @@ impl Worker<IdempotentWrites> {
         self.require(is_valid, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
     }
 
-    /// Checks that a call has returned the node's version. A set without an expected version may
-    /// be applied twice. If the read after that is refused or unanswered, it returns the older
-    /// version, as the docs of `IdempotentCall` say.
-    fn check_version(&self, scope: &CallScope, path: &str, step: Step, stat: Option<Stat>) {
+    /// Checks that a call has returned the node's version. A set without an expected version may be
+    /// applied twice. If its read after that fails, it returns the older version, as the docs of
+    /// `IdempotentCall` say.
+    fn check_version(&self, path: &str, stat: Option<Stat>, may_be_older: bool) {
         let returned = stat.map(|stat| stat.version);
         let actual = self.version_of(path);
+        let is_valid = returned == actual || (may_be_older && returned < actual);
+        self.require(is_valid, || format!("a call has returned version {returned:?}, but {path} has {actual:?}"));
+    }
+
+    /// Returns whether a read of the call that has just ended may have been refused, be unanswered,
+    /// or have outlived `session`, in which the call began.
+    fn may_have_failed_to_read(&self, scope: &CallScope, session: Option<SessionId>) -> bool {
         let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
         let was_refused = was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::ThrottledOp);
         let may_be_unanswered = !self.client.state().is_connected() || self.client.metrics().in_flight > 0;
-        let may_be_older = matches!(step, Step::Set) && (was_refused || may_be_unanswered);
-        let is_valid = returned == actual || (may_be_older && returned < actual);
-        self.require(is_valid, || format!("{step:?} has returned version {returned:?}, but {path} has {actual:?}"));
+        was_refused || may_be_unanswered || self.client.session() != session
     }
 
     fn version_of(&self, path: &str) -> Option<i32> {
