@@ -91,10 +91,12 @@ impl Worker<IdempotentWrites> {
         match &result {
             Ok(stat) => {
                 self.check_state(path, data.as_bytes(), *stat);
-                let may_be_older = matches!(step, Step::Set) && self.may_have_failed_to_read(&scope, session);
+                let was_disconnected = self.client.metrics().links_lost > disconnects;
+                let may_be_applied_twice = matches!(step, Step::Set) && was_disconnected;
+                let may_be_older = may_be_applied_twice && self.may_have_failed_to_read(&scope, session);
                 self.check_version(path, *stat, may_be_older);
                 self.count(step.counter());
-                self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
+                self.count_if(was_disconnected, "succeeded across a reconnect");
             }
             Err(error) => self.check_failed_write(&scope, path, zxid_at_call, error),
         }
