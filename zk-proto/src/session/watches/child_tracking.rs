@@ -194,6 +194,9 @@ impl<W: Clone> Registry<W> {
     /// Judges a `NodeDeleted` without a zxid that precedes the reply to the tracker's `setWatches`.
     /// If the node was deleted after the `exists`, the server answers that request with a catch-up
     /// event. The recursive watch has reported the deletion by then, so no watch may get it again.
+    ///
+    /// On 3.9, the event is also dropped if the server has sent no other: because the session may
+    /// not read the node, or because the replay of its watches was throttled and is still to come.
     pub(super) fn repeats_deletion(&self, id: TrackerId, server_path: &str) -> bool {
         // Since 3.9, only catch-up events lack a zxid. The first deletion may have ended the tracker.
         if self.events_have_zxid {
