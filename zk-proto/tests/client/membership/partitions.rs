@@ -11,7 +11,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     Acl, AuthInfo, Client, Error, ErrorCode,
-    recipes::{Partitioner, Share, ensure_path},
+    recipes::{LockStatus, Partitioner, Share, ensure_path},
 };
 use zk_testing::tokio::Cluster;
 
@@ -125,6 +125,20 @@ async fn the_time_without_a_connection_does_not_count_towards_growing_a_share() 
     assert_eq!(owned(&members), [3]);
     unsettle(&operator, 4).await;
     assert_eq!(owned(&members), [12]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_lost_its_lock_before_it_was_taken_is_locked_again() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let share = join(&client, "/consumers", 0..1, "only");
+    sleep(5 * SECOND).await;
+    let (lock_nodes, _) = operator.get_children("/consumers/locks/p0").await.unwrap();
+    operator.delete(&format!("/consumers/locks/p0/{}", lock_nodes.iter().next().unwrap())).await.unwrap();
+    sleep(SECOND).await;
+
+    let partition = share.next().await.unwrap();
+
+    assert_eq!(partition.held().status(), LockStatus::Held);
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,6 +35,20 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
 }
 
 #[test]
+fn a_snapshot_shows_the_payload_of_an_own_member_before_the_server_has_it() {
+    run(async |env| {
+        let group = Group::new(&env.client, "/t").unwrap();
+        let members = group.members().unwrap();
+
+        let _membership = group.join("ann", b"host:80").unwrap();
+
+        let view = members.snapshot();
+        let ann = view.by_id("ann").next().unwrap();
+        assert_eq!((&ann.payload[..], ann.joined), (&b"host:80"[..], None));
+    });
+}
+
+#[test]
 fn a_provider_that_has_caught_up_picks_an_instance_that_has_just_registered() {
     run(async |env| {
         let discovery = Discovery::new(&env.client, "/services").unwrap();

@@ -105,6 +105,26 @@ fn a_queue_delivers_each_item_once() {
     }
 }
 
+/// A take guards against a repeated name by writing the queue's node. A UUID makes that needless.
+#[test]
+fn a_take_writes_the_queues_node_only_if_the_name_can_repeat() {
+    for (layout, is_exhausted, writes) in
+        [(QueueLayout::Simple, false, 0), (QueueLayout::Simple, true, 1), (QueueLayout::Native, true, 0)]
+    {
+        run(async |env| {
+            create_with_numbers_left(&env, "/q", if is_exhausted { 0 } else { NUMBERS_LEFT }).await;
+            let queue = Queue::new(&env.client, "/q").unwrap().layout(layout);
+            assert_eq!(queue.put(&[7]).await, Ok(Put::Done));
+            let version = async || env.other_client.get_data("/q").await.unwrap().1.version;
+            let before = version().await;
+
+            assert_eq!(certain_item(queue.try_take().await), Some(7));
+
+            assert_eq!(version().await - before, writes, "{layout:?}, exhausted: {is_exhausted}");
+        });
+    }
+}
+
 #[test]
 fn a_priority_queue_delivers_each_item_once() {
     for layout in [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo] {

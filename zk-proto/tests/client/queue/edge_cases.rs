@@ -290,3 +290,18 @@ async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_ses
 
     assert_eq!(queue.remove("order").await, Ok(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timed_take_of_an_id_queue_gets_only_an_item_that_arrives_in_time() {
+    let (_cluster, client, operator) = cluster_and_two_clients().await;
+    let queue = IdQueue::new(&client, "/queue").unwrap();
+    assert!(queue.take_timeout(SECOND).await.unwrap().is_none());
+
+    let put_later = async {
+        sleep(SECOND).await;
+        _ = IdQueue::new(&operator, "/queue").unwrap().put("order", b"job").await.unwrap();
+    };
+    let (taken, ()) = tokio::join!(queue.take_timeout(2 * SECOND), put_later);
+
+    assert_eq!(taken.unwrap().expect("the item has arrived in time").item().data(), "job");
+}

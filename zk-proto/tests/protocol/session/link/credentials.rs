@@ -25,6 +25,20 @@ fn credentials_are_sent_in_order_before_any_request() {
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
 }
 
+/// A loop that asks `has_output` before it waits for a writable socket depends on this.
+#[test]
+fn unsent_credentials_count_as_output() {
+    let mut pair = Pair::new(config_with(|config| config.auth = vec![AuthInfo::digest("a", "1")]));
+    pair.connect(&Handshake::default());
+    assert!(pair.session().has_output());
+
+    pair.expect_request(OpCode::Auth);
+    assert!(!pair.session().has_output());
+
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    assert!(pair.session().has_output());
+}
+
 /// A server answers an auth packet at once, even while earlier requests are in its pipeline. The
 /// session must not take that for a reply out of order.
 #[test]
