@@ -116,7 +116,7 @@ pub(crate) fn write_in_bulk<'a>(client: &Client, ops: impl Iterator<Item = Op<'a
 fn read_whole_tree(client: &Client) -> Result<()> {
     let mut walk = TreeWalk::new(client, TREE)?;
     while let Some(walked) = walk.next().wait() {
-        walked?;
+        walked?.node?;
     }
     Ok(())
 }
