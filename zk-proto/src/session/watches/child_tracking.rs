@@ -44,8 +44,6 @@ pub(super) struct ChildTracker {
     /// How many `NodeChildrenChanged` were delivered since `baseline`.
     reported_changes: i32,
     child_watch: ChildWatch,
-    /// Whether the node's deletion was delivered after the last `exists`, and no creation since.
-    has_reported_deletion: bool,
 }
 
 /// The child list's last checked state. All earlier changes have been reported.
@@ -107,10 +105,10 @@ impl<W: Clone> Registry<W> {
         self.last_tracker_generation = self.last_tracker_generation.wrapping_add(1);
         let baseline = Baseline::Zxid(baseline);
         let generation = self.last_tracker_generation;
-        let child_watch = ChildWatch::AwaitingStat;
-        let tracker =
-            ChildTracker { generation, baseline, reported_changes: 0, child_watch, has_reported_deletion: false };
-        self.child_trackers.insert(path, tracker);
+        self.child_trackers.insert(
+            path,
+            ChildTracker { generation, baseline, reported_changes: 0, child_watch: ChildWatch::AwaitingStat },
+        );
         self.trackers_to_check.push(TrackerId { path, generation });
     }
 
@@ -165,7 +163,7 @@ impl<W: Clone> Registry<W> {
         };
         tracker.reported_changes = 0;
         tracker.child_watch = ChildWatch::Setting;
-        tracker.has_reported_deletion = false;
+        self.deleted_while_setting.insert(id.path, false);
         self.paths.get_mut(id.path).on_server.insert(List::Child);
         let server_path: Arc<str> = self.paths.text(id.path).into();
         if missed_change {
@@ -185,6 +183,7 @@ impl<W: Clone> Registry<W> {
 
     /// Notes that the child watch is set, unless it has fired already.
     pub(in crate::session) fn confirm_tracker_watch(&mut self, id: TrackerId) {
+        self.deleted_while_setting.remove(&id.path);
         let Some(tracker) = self.child_trackers.get_mut(&id.path) else { return };
         if tracker.generation == id.generation && tracker.child_watch == ChildWatch::Setting {
             tracker.child_watch = ChildWatch::Set;
@@ -193,17 +192,9 @@ impl<W: Clone> Registry<W> {
 
     /// Judges a `NodeDeleted` without a zxid that precedes the reply to the tracker's `setWatches`.
     /// If the node was deleted after the `exists`, the server answers that request with a catch-up
-    /// event. The recursive watch has reported the deletion by then, so no watch may get it again.
-    ///
-    /// On 3.9, the event is also dropped if the server has sent no other: because the session may
-    /// not read the node, or because the replay of its watches was throttled and is still to come.
+    /// event. If an earlier event has reported the deletion, no watch may get it again.
     pub(super) fn repeats_deletion(&self, id: TrackerId, server_path: &str) -> bool {
-        // Since 3.9, only catch-up events lack a zxid. The first deletion may have ended the tracker.
-        if self.events_have_zxid {
-            return true;
-        }
-        let tracker = self.child_trackers.get(&id.path).filter(|tracker| tracker.generation == id.generation);
-        tracker.is_some_and(|tracker| tracker.has_reported_deletion) && self.paths.find(server_path) == Some(id.path)
+        self.deleted_while_setting.get(&id.path) == Some(&true) && self.paths.find(server_path) == Some(id.path)
     }
 
     /// Updates the tracker of `path`, if any, for an event that the server has sent for that path.
@@ -217,6 +208,11 @@ impl<W: Clone> Registry<W> {
         zxid: Option<Zxid>,
         follows_derived_event: bool,
     ) -> PersistentDelivery {
+        if matches!(kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted) {
+            if let Some(is_deleted) = self.deleted_while_setting.get_mut(&path) {
+                *is_deleted = kind == WatchedEventKind::NodeDeleted;
+            }
+        }
         if self.server_keeps_persistent_watch(path) {
             // The server reports child changes to the persistent watch itself, so a tracker is no
             // longer needed.
@@ -270,14 +266,12 @@ impl<W: Clone> Registry<W> {
     fn track_creation(&mut self, path: PathKey) {
         let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
         tracker.restart();
-        tracker.has_reported_deletion = false;
         self.schedule_exists(path);
     }
 
     fn track_deletion(&mut self, path: PathKey) {
         let Some(tracker) = self.child_trackers.get_mut(&path) else { return };
         tracker.restart();
-        tracker.has_reported_deletion = true;
         // If an `exists` is pending, its reply sets the next state.
         if tracker.child_watch != ChildWatch::AwaitingStat {
             tracker.child_watch = ChildWatch::NoNode;

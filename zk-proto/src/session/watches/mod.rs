@@ -104,6 +104,9 @@ pub(super) struct Registry<W> {
     last_tracker_generation: u32,
     /// Trackers that may have missed a change, and need an `exists` to find out.
     trackers_to_check: Vec<TrackerId>,
+    /// For each tracker's unanswered `setWatches`, whether the node's deletion was delivered since
+    /// the `exists`, and no creation after it. An entry can outlast its tracker.
+    deleted_while_setting: BTreeMap<PathKey, bool>,
     /// If the previous event was about a child, and the session derived a `NodeChildrenChanged`
     /// from it, this is the parent. The server's own event for that change is then a duplicate.
     last_event_derived_for: Option<PathKey>,
@@ -131,6 +134,7 @@ impl<W> Registry<W> {
             child_trackers: BTreeMap::new(),
             last_tracker_generation: 0,
             trackers_to_check: Vec::new(),
+            deleted_while_setting: BTreeMap::new(),
             last_event_derived_for: None,
         }
     }
@@ -260,6 +264,7 @@ impl<W: Clone> Registry<W> {
     fn clear_trackers(&mut self) {
         self.child_trackers.clear();
         self.trackers_to_check.clear();
+        self.deleted_while_setting.clear();
         self.last_event_derived_for = None;
     }
 

@@ -188,6 +188,20 @@ fn a_deletion_just_before_the_child_watch_is_set_is_reported_once() {
     }
 }
 
+/// The server sends no other event if the session may not read the node.
+#[test]
+fn a_deletion_that_only_the_catch_up_event_reports_is_delivered() {
+    for zxid in [NO_ZXID, EVENT_ZXID] {
+        let (mut pair, _) = setting_child_watch();
+        pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", zxid));
+        pair.take_events();
+
+        pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+
+        assert_eq!(pair.take_events(), ["node: NodeDeleted /a", "tree: NodeDeleted /a"]);
+    }
+}
+
 #[test]
 fn other_deletions_just_before_the_child_watch_is_set_are_all_reported() {
     let (mut pair, _) = setting_child_watch();
