@@ -192,7 +192,7 @@ impl<W: Clone> Registry<W> {
 
     /// Judges a `NodeDeleted` without a zxid that precedes the reply to the tracker's `setWatches`.
     /// If the node was deleted after the `exists`, the server answers that request with a catch-up
-    /// event. If an earlier event has reported the deletion, no watch may get it again.
+    /// event. It is a duplicate if the watches on the path have got an earlier one.
     pub(super) fn repeats_deletion(&self, id: TrackerId, server_path: &str) -> bool {
         self.deleted_while_setting.get(&id.path) == Some(&true) && self.paths.find(server_path) == Some(id.path)
     }

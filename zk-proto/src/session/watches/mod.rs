@@ -104,8 +104,8 @@ pub(super) struct Registry<W> {
     last_tracker_generation: u32,
     /// Trackers that may have missed a change, and need an `exists` to find out.
     trackers_to_check: Vec<TrackerId>,
-    /// For each tracker's unanswered `setWatches`, whether the node's deletion was delivered since
-    /// the `exists`, and no creation after it. An entry can outlast its tracker.
+    /// For each path with a tracker's unanswered `setWatches`: whether its deletion was delivered
+    /// since the `exists`, and no creation after it. An entry can outlast its tracker.
     deleted_while_setting: BTreeMap<PathKey, bool>,
     /// If the previous event was about a child, and the session derived a `NodeChildrenChanged`
     /// from it, this is the parent. The server's own event for that change is then a duplicate.
@@ -301,6 +301,7 @@ impl<W: Clone> Registry<W> {
             self.paths.forget(path);
             self.child_trackers.remove(&path);
             // Another path may get the same key.
+            self.deleted_while_setting.remove(&path);
             if self.last_event_derived_for == Some(path) {
                 self.last_event_derived_for = None;
             }

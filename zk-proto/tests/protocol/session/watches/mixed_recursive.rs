@@ -173,7 +173,7 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
 fn a_deletion_just_before_the_child_watch_is_set_is_reported_once() {
     // With a zxid, the server turns out to be 3.9 only at the deletion.
     for (zxid, has_child) in [(NO_ZXID, false), (NO_ZXID, true), (EVENT_ZXID, false), (EVENT_ZXID, true)] {
-        let (mut pair, set) = setting_child_watch();
+        let (mut pair, set, _) = setting_child_watch();
         if has_child {
             pair.deliver(&event_frame(EventType::NodeDeleted, "/a/b", zxid));
             pair.take_events();
@@ -192,7 +192,7 @@ fn a_deletion_just_before_the_child_watch_is_set_is_reported_once() {
 #[test]
 fn a_deletion_that_only_the_catch_up_event_reports_is_delivered() {
     for zxid in [NO_ZXID, EVENT_ZXID] {
-        let (mut pair, _) = setting_child_watch();
+        let (mut pair, ..) = setting_child_watch();
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", zxid));
         pair.take_events();
 
@@ -204,7 +204,7 @@ fn a_deletion_that_only_the_catch_up_event_reports_is_delivered() {
 
 #[test]
 fn other_deletions_just_before_the_child_watch_is_set_are_all_reported() {
-    let (mut pair, _) = setting_child_watch();
+    let (mut pair, ..) = setting_child_watch();
     pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
     pair.take_events();
 
@@ -217,17 +217,34 @@ fn other_deletions_just_before_the_child_watch_is_set_are_all_reported() {
     }
 }
 
-/// Returns a session with "node" and "tree" on `/a`, and its unanswered request for a child watch.
-fn setting_child_watch() -> (Pair, ReceivedRequest) {
+/// The session forgets `/a`, and gives its key to the next path that is watched.
+#[test]
+fn a_reported_deletion_does_not_hide_that_of_a_path_watched_later() {
+    let (mut pair, _, watches) = setting_child_watch();
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+    for watch in watches {
+        unwatch(&mut pair, watch).unwrap();
+    }
+    pair.watch(&persistent("/other/x"), 'x', "later");
+    pair.take_events();
+
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/other/x", NO_ZXID));
+
+    assert_eq!(pair.take_events(), ["other: NodeDeleted /other/x"]);
+}
+
+/// Returns a session, its unanswered request for a child watch on `/a`, and the watches "node" and
+/// "tree" on that path.
+fn setting_child_watch() -> (Pair, ReceivedRequest, [WatchId; 2]) {
     let mut pair = connected_to(Before3_9);
     set_watch(&mut pair, &recursive("/other"), "other");
-    set_watch(&mut pair, &persistent("/a"), "node");
-    set_watch(&mut pair, &recursive("/a"), "tree");
+    let node = set_watch(&mut pair, &persistent("/a"), "node");
+    let tree = set_watch(&mut pair, &recursive("/a"), "tree");
     let read = pair.expect_request(OpCode::Exists);
     pair.answer(&read, &record(&Stat { pzxid: Zxid(1), ..Stat::default() }));
     let set = pair.expect_request(OpCode::SetWatches);
     pair.take_events();
-    (pair, set)
+    (pair, set, [node, tree])
 }
 
 /// Deletes `/a`, and creates it again with an unreadable child. The watch "node" must report the
