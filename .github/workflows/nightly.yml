@@ -14,7 +14,7 @@ jobs:
       matrix:
         stages:
           - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
-          - sessions commands simulator server-memory
+          - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
           - blocked-runtime losses soak chaos
           - bursts prometheus backups credentials upgrades
