@@ -164,9 +164,9 @@ fn our_downgraded_writer_admits_only_readers() {
 
 /// A Curator writer downgrades by acquiring the read lock and then releasing the write lock. Before
 /// Curator 5.5, its read node gets a new sequence number, behind our waiting writer (CURATOR-621).
-/// The tests run such a version, so our writer gets the lock although Curator still reads.
+/// With such a version, our writer gets the lock although Curator still reads.
 #[test]
-fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
+fn a_downgraded_writer_of_curator_blocks_our_writer_since_curator_5_5() {
     let (context, client) = context_and_client();
     let curator = context.curator();
     curator.request("write acquire /lock");
@@ -176,6 +176,12 @@ fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     curator.request("read acquire /lock");
     writing.assert_waiting();
     curator.request("write release /lock");
+    let version = curator.request("library version");
+    let major_and_minor: Vec<u32> = version.split('.').take(2).map(|number| number.parse().unwrap()).collect();
+    if major_and_minor >= vec![5, 5] {
+        writing.assert_waiting();
+        curator.request("read release /lock");
+    }
     let writing = writing.finish();
 
     let mut later_read = start_peer_acquire(&context.curator(), "/lock", Read);

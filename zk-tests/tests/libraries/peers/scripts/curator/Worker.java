@@ -1,7 +1,10 @@
 import java.lang.management.ManagementFactory;
 import java.lang.management.ThreadInfo;
+import java.io.IOException;
+import java.io.InputStream;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Properties;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.ConcurrentHashMap;
@@ -31,6 +34,7 @@ final class Worker extends Thread {
             worker.client.close();
             return "";
         });
+        COMMANDS.put("library version", (worker, words) -> curatorVersion());
         Locks.add(COMMANDS);
         Elections.add(COMMANDS);
         Barriers.add(COMMANDS);
@@ -90,6 +94,15 @@ final class Worker extends Thread {
         String[] words = new String[request.length - 3];
         System.arraycopy(request, 3, words, 0, words.length);
         return String.valueOf(command.run(this, words));
+    }
+
+    /** The manifests of Debian's jars have no version. */
+    private static String curatorVersion() throws IOException {
+        Properties properties = new Properties();
+        try (InputStream file = Worker.class.getResourceAsStream("/META-INF/maven/org.apache.curator/curator-recipes/pom.properties")) {
+            properties.load(file);
+        }
+        return properties.getProperty("version");
     }
 
     private static Object open(Worker worker, String... words) throws Exception {
