@@ -33,7 +33,8 @@ jobs:
           fetch-depth: 0 # `api` needs the last release
       - if: matrix.name == 'lint'
         uses: docker://rhysd/actionlint:1.7.12
-      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
+      # Pinned, because warnings fail these jobs, and each release of Rust adds lints.
+      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.name }}

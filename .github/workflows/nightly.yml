@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - rotation scenarios newer-server old-servers kerberos aws-lc-rs comparison
+          - rotation scenarios old-servers kerberos aws-lc-rs comparison
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
           - blocked-runtime losses soak chaos
@@ -21,19 +21,50 @@ jobs:
           - windows 32-bit
           - fuzz
           - mutants
-          - features instructions bench miri oldest-rust platforms newest released mixed-releases api packages dependencies
-    runs-on: ubuntu-latest
+          - features miri oldest-rust platforms newest released mixed-releases api packages dependencies
+        include:
+          # Lints and instruction counts depend on the compiler.
+          - { stages: instructions bench, rust: 1.95.0 }
+    env:
+      RUST: ${{ matrix.rust || 'stable' }}
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # `released`, `mixed-releases` and `api` need the released commits
-      - run: rustup toolchain install stable --profile minimal --component clippy && rustup default stable
+      - run: rustup toolchain install "$RUST" --profile minimal --component clippy && rustup default "$RUST"
       - run: rustup toolchain install nightly --profile minimal
       - if: contains(matrix.stages, 'dependencies')
         uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny
+      # `losses` and some tests of zk need user namespaces, which Ubuntu restricts.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Some stages expect that an earlier one has installed these.
       - run: .ci/install zookeeper kerberos
       - run: .ci/nightly --strict ${{ matrix.stages }}
+
+  # This server comes from Debian's archive, and runs with Debian's libraries.
+  newer-server:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1-bookworm
+      options: --init
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/install zookeeper kerberos
+      - run: .ci/nightly --strict newer-server
+
+  bare-machine:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [debian-12, debian-13, ubuntu-24.04]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - run: .ci/bare-machine ${{ matrix.system }}

@@ -7,7 +7,7 @@
 //!
 //! This injects each fault and each pair of faults three times, and prints the reported causes.
 //! Fails if fewer than 95% of the clients report an injected cause, or one reports a wrong cause as
-//! certain. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. An optional second
+//! certain. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper iproute2`. An optional second
 //! argument sets how many ensembles are used at the same time; the default is 3.
 
 mod clients;
