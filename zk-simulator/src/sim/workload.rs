@@ -146,10 +146,6 @@ impl RunState {
 #[derive(Clone)]
 pub struct Process {
     pub(crate) number: u32,
-    /// The randomly chosen session timeout of its client.
-    pub(crate) session_timeout: Duration,
-    /// How many processes run at a time in its run.
-    pub(crate) concurrent_clients: usize,
     /// The clock of the process, if its client got it through `Driver::set_clock`.
     pub(crate) driver_clock: Option<Clock>,
     pub(crate) net: Rc<RefCell<Net>>,

@@ -2,7 +2,7 @@
 //! and that its checks detect misbehaving clients.
 //!
 //! In the workload `Load`, clients hold locks while they send bursts of requests. The seed
-//! determines the server's speed, and `Load` lowers its clients' limits for a slow server.
+//! determines the server's speed, and whether the clients have the default limits.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 

@@ -87,6 +87,7 @@ impl Net {
         }
         let room = self.send_buffer.saturating_sub(connection.to_server.len());
         if room == 0 {
+            self.coverage.count("network", "full send buffer");
             connection.writer = Some(waker.clone());
             return Poll::Pending;
         }

@@ -93,8 +93,6 @@ impl Simulation {
         let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let process = Process {
             number,
-            session_timeout: timeout,
-            concurrent_clients: self.concurrent_clients,
             driver_clock: driver_has_clock.then_some(clock),
             net: self.net.clone(),
             spawn_queue: self.executor.spawn_queue(),
