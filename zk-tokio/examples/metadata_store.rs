@@ -32,7 +32,8 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> MetadataStore<T> {
     }
 
     /// Returns a document and its version, or `None` when it does not exist. The result includes
-    /// every earlier write, also one whose reply was lost.
+    /// this client's earlier writes, also one whose reply was lost. To be sure of other clients'
+    /// writes too, use `quorum_sync`, which costs as much as a write.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<(T, i32)>, zk_tokio::Error> {
         let path = path::join("/documents", name);
         self.client.sync(&path).await?;

@@ -130,7 +130,8 @@ fn failed_write(server: Option<&Server>, failure: &FailedRequest) -> Finding {
     }
 }
 
-/// A sync returns when the server has caught up with the leader, so its duration shows the lag.
+/// A sync returns when a follower has caught up with the leader, so its duration shows the lag. It
+/// does not show how far a busy leader is behind its followers.
 fn check_lag(report: &ServerReport, session: &SessionReport, findings: &mut Vec<Finding>) {
     // A read's latency is subtracted, so that the network round trip does not count as lag.
     let read = session.read.as_ref().map_or(Duration::ZERO, |read| read.median);
@@ -144,7 +145,7 @@ fn check_lag(report: &ServerReport, session: &SessionReport, findings: &mut Vec<
         Err(failure) => format!("does not catch up with the leader: {failure}"),
     };
     let advice = "check its load and the network between it and the leader; programs that need the latest \
-                  data can call `sync` first";
+                  data can call `quorum_sync` or write first";
     findings.push(finding(Severity::Problem, "lagging-server", Some(&report.server), text, advice));
 }
 

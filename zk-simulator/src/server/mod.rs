@@ -95,7 +95,7 @@ pub(crate) use leader::{ForwardedRequest, LeaderReply, Request};
 pub use options::{Options, Order, ReadOnly, Version};
 pub use peaks::Peaks;
 pub(crate) use replica::ServerRole;
-pub use requests::Users;
+pub use requests::{Users, is_quorum_sync};
 pub use watches::WatchMode;
 pub(crate) use writes::txn::{Effect, Txn};
 

@@ -94,6 +94,7 @@ methods! { |text|
         timeout(any(), async { text.len() }), create(&text, &text), delete(&text), exists(&text), get_data(&text),
         set_data(&text, &text), get_children(&text), get_acl(&text), set_acl(&text, &any::<Vec<_>>()), sync(&text),
         add_watch(&text, any()), get_ephemerals(&text), get_all_children_number(&text), who_am_i(), get_config(),
+        quorum_sync(),
         reconfig(), multi(), multi_read();
     States: next();
     Watcher: changed(), next();

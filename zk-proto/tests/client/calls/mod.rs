@@ -10,6 +10,8 @@ mod created_nodes;
 mod footprint;
 mod load;
 mod lost_bursts;
+#[cfg(feature = "test-hooks")]
+mod quorum_sync;
 mod request_timeout;
 mod requests;
 mod unpolled;

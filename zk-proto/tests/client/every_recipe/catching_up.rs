@@ -71,8 +71,8 @@ async fn costs_one_sync_on_a_quiet_tree(env: TestEnv, recipe: &Watching) {
 
     env.wait_for_retries().await;
     let sent: Vec<_> = env.requests()[earlier_requests..].iter().map(|request| request.op).collect();
-    assert_eq!(sent, [OpCode::Sync]);
-    assert_eq!(env.sent_count(OpCode::Sync), 1, "the view itself must send no sync");
+    assert_eq!(sent, [OpCode::Multi], "a quorum sync is sent as a multi");
+    assert_eq!(env.sent_count(OpCode::Sync), 0, "the view itself must send no sync");
 }
 
 async fn waits_for_a_throttled_read(env: TestEnv, recipe: &Watching) {

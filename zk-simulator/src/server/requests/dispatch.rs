@@ -6,13 +6,14 @@ use zk_proto::{
     SessionId,
     code::{ErrorCode, OpCode},
     record::{AddWatchRequest, CheckWatchesRequest, SetWatches, SetWatches2},
+    wire::Decoder,
 };
 
 use super::{
     answer::ReplyBody,
     reads::{ReadOutcome, Reader},
 };
-use super::{decode, faults::ReplyFault, is_write_or_sync, replies::Reply};
+use super::{decode, faults::ReplyFault, is_quorum_sync, is_write_or_sync, replies::Reply};
 use crate::server::{Server, WatchMode, connections::ConnectionSlot};
 
 const PING_XID: i32 = -2;
@@ -40,6 +41,9 @@ impl Server {
             | OpCode::RemoveWatches => {
                 let outcome = self.execute_watch_request(slot, op, body);
                 self.reply_outcome(slot, xid, op, outcome);
+            }
+            OpCode::Sync if is_quorum_sync(Decoder::new(body.clone())) => {
+                self.serve_write_locally(slot, session, xid, op, body);
             }
             // A sync has no transaction, and is answered like a read.
             OpCode::Sync => self.serve_read(slot, session, xid, op, body),
@@ -73,7 +77,9 @@ impl Server {
     /// Applies and answers a write without asking a leader.
     fn serve_write_locally(&mut self, slot: ConnectionSlot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
-        let txn = self.txn_for_write(session, &identities.unwrap_or_default(), op, body);
+        // The only sync that gets here is a `quorum_sync`.
+        let sent_op = if op == OpCode::Sync { OpCode::Multi } else { op };
+        let txn = self.txn_for_write(session, &identities.unwrap_or_default(), sent_op, body);
         let outcome = txn.and_then(|txn| self.apply_txn(txn));
         self.answer_write(slot, xid, op, outcome);
     }

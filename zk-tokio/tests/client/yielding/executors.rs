@@ -51,7 +51,7 @@ async fn a_drain_by_polling_stops_with_the_budget_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_biased_select_keeps_its_order() {
+async fn a_biased_select_directly_on_a_stream_keeps_its_order() {
     let (_server, client) = server_and_client().await;
     let cache = cache_with_backlog(&client).await;
     let mut events = cache.events();

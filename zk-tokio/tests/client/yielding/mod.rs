@@ -5,6 +5,7 @@ mod executors;
 mod programs;
 #[cfg(feature = "discovery")]
 mod table;
+mod unconstrained;
 
 use std::time::Duration;
 

@@ -103,7 +103,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     assert!(confirmed_paths.iter().all(|path| names.contains(path.strip_prefix("/list/").unwrap())));
     assert!((confirmed_paths.len()..=confirmed_paths.len() + lost).contains(&names.len()));
     with_timeout(client.close()).await;
-    other.sync("/").await.unwrap();
+    other.quorum_sync().await.unwrap();
     assert_eq!(other.exists("/own").await.unwrap(), None);
 }
 

@@ -46,6 +46,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     assert_eq!(error_code::<()>(Err(error)), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.create("/new", b"").ephemeral().await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.sync("/").await), ErrorCode::NotReadOnly);
+    assert_eq!(error_code(reader.quorum_sync().await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.multi().delete("/node", None).await), ErrorCode::NotReadOnly);
     assert_eq!(reader.exists("/node").await.unwrap(), Some(stat));
     assert_pipelined_refusals_cause_no_disconnect(&reader).await;

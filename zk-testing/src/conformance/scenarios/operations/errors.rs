@@ -143,6 +143,7 @@ pub async fn reading(context: TestContext) {
         client.get_acl("/none") => NoNode,
         client.get_all_children_number("/none") => NoNode,
         client.sync("/none") => Ok,
+        client.quorum_sync() => Ok,
         client.get_ephemerals("/none") => Ok,
         client.who_am_i() => Ok,
         client.reconfig().joining("server.9=localhost:1:2:participant;3") => ReconfigDisabled,
