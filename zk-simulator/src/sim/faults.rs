@@ -53,7 +53,8 @@ pub enum Fault {
     Outage,
     /// A server is cut off from the other servers, and rejoins later.
     Isolation,
-    /// A server learns of commits late.
+    /// A server learns of commits late. In half of the runs, that can also be the leader, whose
+    /// `sync` waits only for the writes of the same session.
     Lag,
     /// One reply is lost while later ones arrive, until the connection breaks somewhat later.
     Swallow,

@@ -88,6 +88,15 @@ impl<T> Channel<T> {
         self.messages.push_back((arrival.max(last), message));
     }
 
+    /// Queues a message that has no delay of its own. It arrives right after the last message that
+    /// it `must_follow`, and overtakes the later ones.
+    pub(super) fn send_ahead(&mut self, now: Instant, message: T, must_follow: impl Fn(&T) -> bool) {
+        match self.messages.iter().rposition(|(_, queued)| must_follow(queued)) {
+            Some(index) => self.messages.insert(index + 1, (self.messages[index].0, message)),
+            None => self.messages.push_front((now, message)),
+        }
+    }
+
     pub(super) fn next_arrival(&self) -> Option<Instant> {
         self.messages.front().map(|(arrival, _)| *arrival)
     }

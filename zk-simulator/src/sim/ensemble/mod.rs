@@ -11,7 +11,8 @@
 //! that outlasts every election. The leading server differs from a follower in only two ways: its
 //! messages to and from `committed` have no latency, and its failure stops all commits.
 //!
-//! So an ensemble of one server has no latency, and behaves like a standalone [`Server`].
+//! With [`EnsembleOptions::has_lagging_leader`], commits reach the leading server late too.
+//! Otherwise, an ensemble of one server has no latency, and behaves like a standalone [`Server`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +54,10 @@ pub(crate) struct EnsembleOptions {
     /// The longest latency of messages between the leader and another server.
     /// [`set_lag`](Ensemble::set_lag) changes it for one server.
     pub(crate) lag: Duration,
+    /// Whether the leader applies commits with its `lag`, like a follower, and so possibly after a
+    /// follower has answered them. Its `sync` waits only for the writes of the same session, as in
+    /// the `CommitProcessor` of 3.6 and later (ZOOKEEPER-2024).
+    pub(crate) has_lagging_leader: bool,
     /// How long a server serves without contact to the others before it drops its clients.
     ///
     /// Until then, an isolated server still answers pings, but cannot report them to the leader. So
@@ -72,6 +77,7 @@ impl Default for EnsembleOptions {
             servers: 3,
             server: server::Options::default(),
             lag: Duration::from_millis(5),
+            has_lagging_leader: false,
             sync_limit: Duration::from_millis(2500),
             election: Duration::from_millis(400),
             read_only: None,
@@ -308,7 +314,7 @@ impl Ensemble {
     }
 
     /// Sets the longest latency of messages between a server and the leader. Each takes between
-    /// half of it and all of it. Messages of the leader to itself take no time.
+    /// half of it and all of it. For the leader, see `has_lagging_leader`.
     pub(crate) fn set_lag(&mut self, server: usize, lag: Duration) {
         if let Some(member) = self.members.get_mut(server) {
             // Messages in transit keep the old latency, so the server counts as stable only once

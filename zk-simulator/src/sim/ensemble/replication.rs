@@ -214,7 +214,20 @@ impl Ensemble {
                 }
             }
         };
-        self.send_to_member(from, FromLeader::LeaderReply(connection, leader_reply));
+        self.send_reply(requester, session, leader_reply);
+    }
+
+    /// Sends an answer without a transaction. It follows all earlier commits, except on a lagging
+    /// leader, which keeps only the order within a session.
+    fn send_reply(&mut self, to: Endpoint, session: SessionId, reply: LeaderReply) {
+        let message = FromLeader::LeaderReply(to.connection, reply);
+        if !self.options.has_lagging_leader || self.leader() != Some(to.server) {
+            return self.send_to_member(to.server, message);
+        }
+        self.members[to.server].from_leader.send_ahead(self.now, message, |queued| match queued {
+            FromLeader::Committed(end) => self.log.get(end - 1).is_some_and(|(txn, _)| txn.session == session),
+            FromLeader::LeaderReply(connection, _) => *connection == to.connection,
+        });
     }
 
     /// Commits a transaction, and sends it to all servers. `requester` is the connection that waits
@@ -235,9 +248,9 @@ impl Ensemble {
     }
 
     fn send_to_member(&mut self, to: usize, message: FromLeader) {
-        let leader = self.leader();
+        let is_immediate = self.leader() == Some(to) && !self.options.has_lagging_leader;
         let member = &mut self.members[to];
-        let delay = if leader == Some(to) { Duration::ZERO } else { member.delay(&mut self.rng) };
+        let delay = if is_immediate { Duration::ZERO } else { member.delay(&mut self.rng) };
         member.from_leader.send(self.now + delay, message);
     }
 

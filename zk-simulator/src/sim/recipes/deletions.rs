@@ -81,13 +81,8 @@ impl Worker<Deletions> {
 
     /// Deletes a tree, and checks the result. Returns whether the call has succeeded.
     async fn delete_once(&self, tree: &str) -> bool {
-        // After the `sync` below, the client's server knows all transactions up to this one.
-        // A lagging server could otherwise report an existing tree as absent.
         let since = self.last_committed();
         let _hang_guard = self.detect_hang(format!("to delete {tree}"));
-        if self.client.sync(tree).resend().await.is_err() {
-            return false;
-        }
         let Some(count) = self.call_or_check_error(&[tree], delete_recursive(&self.client, tree)).await else {
             return false;
         };

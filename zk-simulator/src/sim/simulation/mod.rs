@@ -94,6 +94,7 @@ impl Simulation {
             options.server.version = Version::V3_4;
         }
         let server_version = options.server.version;
+        options.has_lagging_leader = servers > 1 && server_version >= Version::V3_8 && seed % 2 == 0;
         // Servers send a zxid with each watch event only since 3.9.
         let events_have_zxid = server_version >= Version::V3_9;
         let ensemble = Ensemble::new(options, rng.number());
@@ -313,6 +314,7 @@ fn draw_ensemble(servers: usize, rng: &mut Rng) -> EnsembleOptions {
             ..server::Options::default()
         },
         lag: rng.millis(1, 20),
+        has_lagging_leader: false,
         // A follower that has lost its leader still answers pings for this long, so its clients
         // overestimate how long their sessions live. Keep this well below their safety margin.
         sync_limit: Duration::from_millis(300),

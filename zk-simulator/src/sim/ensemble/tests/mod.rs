@@ -4,6 +4,7 @@
 //! and lost requests. That it keeps ZooKeeper's guarantees is checked by every simulated run.
 
 mod faults;
+mod lagging_leader;
 mod sessions;
 
 use std::time::Duration;
