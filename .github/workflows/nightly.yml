@@ -16,7 +16,7 @@ jobs:
           - rotation scenarios old-servers kerberos aws-lc-rs comparison
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
-          - blocked-runtime losses soak chaos
+          - blocked-runtime losses slow-leader soak chaos
           - bursts prometheus backups credentials upgrades
           - windows 32-bit
           - fuzz

@@ -82,7 +82,7 @@ impl Admin {
 
     /// Returns the names of a node's current children, or none if the node does not exist.
     fn child_names(&self, path: &str) -> io::Result<BTreeSet<String>> {
-        self.client.sync(path).resend().wait().map_err(io::Error::other)?;
+        self.client.quorum_sync().resend().wait().map_err(io::Error::other)?;
         match self.client.get_children(path).resend().wait() {
             Ok((names, _)) => Ok(names.iter().map(|name| name.to_string()).collect()),
             Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(BTreeSet::new()),

@@ -71,22 +71,6 @@ impl Fault {
         Self::ClientsPausedLong,
         Self::ClientsKilled,
     ];
-
-    /// Returns whether an old leader may continue for a while after another one has taken over.
-    ///
-    /// That can follow any fault that isolates a server without ending its process. Follower faults
-    /// count too, because they can hit the leader: `inject_server_fault` has to guess the roles if
-    /// no server reports that it leads.
-    pub(crate) fn may_leave_old_leader(self) -> bool {
-        matches!(
-            self,
-            Self::LeaderPaused
-                | Self::LeaderCutOff
-                | Self::FollowerPaused
-                | Self::FollowerCutOff
-                | Self::OneWayBetweenServers
-        )
-    }
 }
 
 #[derive(Clone, Copy)]

@@ -48,7 +48,7 @@ pub(crate) enum Call {
     Set(Vec<Set>),
     Get {
         path: String,
-        /// Whether a sync preceded the read, as part of the operation.
+        /// Whether a quorum sync preceded the read, as part of the operation.
         sync: bool,
     },
     Create {
@@ -200,8 +200,6 @@ pub(crate) enum Observation {
 pub(crate) struct History {
     pub(crate) ops: BTreeMap<OpId, Op>,
     pub(crate) observations: Vec<Observation>,
-    /// The periods, as start and end, in which a deposed leader may still have answered requests.
-    pub(crate) old_leader_periods: Vec<(Time, Time)>,
     /// The session timeout that the clients asked for.
     pub(crate) session_timeout: Time,
     /// The final state; `None` while the run continues.

@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     pub(crate) has_client_faults: bool,
     pub(crate) session_timeout: Duration,
     /// Whether clients also run [rounds](super::history::Call::Round) of every recipe. No flag sets
-    /// this, because rounds trust `sync`, which a deposed leader breaks.
+    /// this, because some calls of a round trust `sync`, which a deposed leader breaks.
     pub(crate) has_rounds: bool,
     pub(crate) out: PathBuf,
     pub(crate) mistake: Option<String>,

@@ -47,9 +47,6 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     let mut violations = Vec::new();
     let outcome = run_clients(plan, &testbed, &admin, &schedule, &mut violations);
 
-    // Some faults can leave a deposed leader that still answers, with stale data. That is not a
-    // client bug, so the checkers need to know when it was possible.
-    testbed.collector.lock_history().old_leader_periods = schedule.old_leader_periods();
     let faults = schedule.periods();
     conclude(plan, &testbed, &faults, violations, outcome)
 }
@@ -105,11 +102,7 @@ fn print_checks_and_violations(comparison_counts: &[(&str, usize)], violations: 
 /// Fails if a checker had nothing to compare, and so could not have found a violation.
 fn ensure_conclusive(comparison_counts: &[(&str, usize)]) -> io::Result<()> {
     for &(guarantee, compared) in comparison_counts {
-        // During a leader change, even a read after a `sync` may be stale, so the checker skips it.
-        // Leader changes may take up the whole run, so the guarantee that mentions `sync` is
-        // allowed to have no comparisons.
-        let is_exempt = guarantee.contains("sync");
-        if compared == 0 && !is_exempt {
+        if compared == 0 {
             return Err(io::Error::other(format!("the run was too short to check that {guarantee}")));
         }
     }

@@ -137,13 +137,6 @@ impl FaultSchedule {
         }
         Ok(())
     }
-
-    /// Returns the periods, as start and end, in which a deposed leader may still have answered.
-    pub(crate) fn old_leader_periods(&self) -> Vec<(Time, Time)> {
-        let periods = self.periods();
-        let with_old_leader = periods.iter().filter(|period| period.fault.may_leave_old_leader());
-        with_old_leader.map(|period| (period.from, period.to.unwrap_or(Time::MAX))).collect()
-    }
 }
 
 fn draw(deck: &mut Vec<Fault>, all: &[Fault], rng: &mut Rng) -> Fault {

@@ -13,6 +13,8 @@ mod readmes;
 #[cfg_attr(not(unix), expect(dead_code, reason = "the tests in `secrets` need Unix"))]
 mod secret_search;
 mod secrets;
+#[cfg(unix)]
+mod slow_leader;
 mod slow_loops;
 mod storage;
 mod tls;

@@ -1,5 +1,5 @@
 //! Infers the terms of the ensemble's leaders from a history. Other checkers use them to allow for
-//! a replaced leader that has not noticed yet, and still answers or expires sessions.
+//! a replaced leader that has not noticed yet, and still expires sessions.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,6 @@ impl<'a> LeaderTerms<'a> {
             }
         }
         Self { history, terms: terms.into_values().collect() }
-    }
-
-    /// Returns whether a replaced leader may have answered between these times.
-    pub(super) fn may_have_two_leaders(&self, start: Time, end: Time) -> bool {
-        // These periods come from the run's fault schedule, whereas terms are inferred from writes.
-        let overlaps_recorded_period =
-            self.history.old_leader_periods.iter().any(|(from, to)| *from <= end && start <= *to);
-        overlaps_recorded_period || self.is_near_leader_change(start, end)
     }
 
     /// Returns when a session was certainly over on the servers, given when its client `reported`

@@ -66,7 +66,7 @@ pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
         ("writes are applied in the order of real time", order::check),
         ("each write increases the version by one", order::check_versions),
         ("sessions never read an older state than before", reads::check_sessions),
-        ("reads after a sync show all acknowledged writes", reads::check_syncs),
+        ("reads after a quorum sync show all acknowledged writes", reads::check_syncs),
         ("data was written, once, and is not lost", values::check),
         ("sequential nodes are created once, in order", sequential::check),
         ("watches report each change, or that they missed some", watches::check),

@@ -1,16 +1,13 @@
-//! Checks that the reads of a session are monotonic, and that a read after a sync is current.
+//! Checks that the reads of a session are monotonic, and that a read after a quorum sync is current.
 //!
 //! Once a session has seen a transaction, by a write of its own or in any read, every later read
 //! shows at least that state of the whole tree, on whichever server. A read may still miss the
-//! writes of other sessions, unless a sync has first made the server catch up with the leader.
-//!
-//! ZooKeeper answers a sync without a quorum (ZOOKEEPER-1675), so a replaced leader that has not
-//! noticed yet may answer with stale state. The check therefore skips reads during faults that
-//! replace a leader, and for some seconds after the first write of a new epoch.
+//! writes of other sessions, unless a quorum sync precedes it. A plain sync is not enough on a busy
+//! leader (ZOOKEEPER-2024) or on a replaced one (ZOOKEEPER-1675).
 
 use std::collections::BTreeMap;
 
-use super::{AckedOp, HappensBefore, Violation, happens_before_pairs, leaders::LeaderTerms};
+use super::{AckedOp, HappensBefore, Violation, happens_before_pairs};
 use crate::chaos::history::{Call, History, Op, Returned, Time};
 
 /// Compares each read with the transactions that its session had seen before it began.
@@ -38,19 +35,14 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
     compared
 }
 
-/// Compares each read after a sync with the writes that were acknowledged to any client before.
+/// Compares each read after a quorum sync with the writes acknowledged to any client before.
 /// Returns the number of compared reads.
 pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) -> usize {
     let newest_writes = newest_writes_by_path(history);
-    let leader_terms = LeaderTerms::of(history);
     let mut compared = 0;
     for op in history.ops.values() {
         let Call::Get { sync: true, .. } = &op.call else { continue };
         let Some((path, revision)) = op.revision_read() else { continue };
-        let Some(acked_at) = op.acked_at() else { continue };
-        if leader_terms.may_have_two_leaders(op.start_time, acked_at) {
-            continue;
-        }
         compared += 1;
         // The read must show the newest write that was acknowledged before it began.
         let Some(writes) = newest_writes.get(path) else { continue };
@@ -58,7 +50,7 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
         let Some(&AckedOp { op: witness, zxid, .. }) = writes[..earlier_count].last() else { continue };
         if zxid > revision.mzxid {
             let what = format!(
-                "after a sync, {path} was read at mzxid {:#x}, missing the acknowledged write {zxid:#x}",
+                "after a quorum sync, {path} was read at mzxid {:#x}, missing the acknowledged write {zxid:#x}",
                 revision.mzxid
             );
             violations.push(Violation::new("sync", what, [witness, op]));

@@ -460,9 +460,9 @@ fn a_session_must_not_read_older_state_than_it_has_seen() {
 }
 
 #[test]
-fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
+fn a_stale_read_after_a_quorum_sync_is_noticed() {
     use reads::check_syncs;
-    // A `sync` and a read, which always returns the state at zxid 10.
+    // A `quorum_sync` and a read, which always returns the state at zxid 10.
     let synced_read = |id, times, path: &str| {
         op(
             id,
@@ -481,29 +481,19 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
             synced_read(3, 3..5, "/a"),
         ]
     };
-    let old_leader: Step = Box::new(|history| history.old_leader_periods.push((6 * SECOND, 9 * SECOND)));
     assert_violations(NO_VIOLATION, check_syncs, one_leader());
     assert_violations(ONE_VIOLATION, check_syncs, one_leader().into_iter().chain([synced_read(4, 5..6, "/a")]));
-    // A `sync` needs no quorum (ZOOKEEPER-1675), so a replaced leader can answer with stale state.
-    // Here one exists from second 6, just as read 4 ends. So read 4 may be stale too.
-    assert_violations(
-        NO_VIOLATION,
-        check_syncs,
-        one_leader().into_iter().chain([synced_read(4, 5..6, "/a"), old_leader]),
-    );
 
-    // Zxid `1 << 32` is the first of a new leader. The old one may still answer, so the checker
-    // skips reads for 10 s, including read 3. Read 4 comes later and is checked. It is correct for
-    // `/b`, which has no newer write, and stale for `/a`.
-    let two_leaders = || {
+    // Zxid `1 << 32` is the first of a new leader. The old one cannot commit a `quorum_sync`.
+    let two_leaders = |path| {
         [
             write(1, 1..2, "/a", Zxid(10), Version(1)),
             write(2, 3..4, "/a", Zxid(1 << 32), Version(2)),
-            synced_read(3, 5..6, "/a"),
+            synced_read(3, 5..6, path),
         ]
     };
-    assert_violations(NO_VIOLATION, check_syncs, two_leaders().into_iter().chain([synced_read(4, 16..17, "/b")]));
-    assert_violations(ONE_VIOLATION, check_syncs, two_leaders().into_iter().chain([synced_read(4, 16..17, "/a")]));
+    assert_violations(NO_VIOLATION, check_syncs, two_leaders("/b"));
+    assert_violations(ONE_VIOLATION, check_syncs, two_leaders("/a"));
 }
 
 #[test]

@@ -225,12 +225,12 @@ impl RecordedClient {
         self.read(session, path, true).await
     }
 
-    /// Reads a node, after a sync if `sync` is set.
+    /// Reads a node, after a quorum sync if `sync` is set.
     async fn read(&self, session: SessionId, path: &str, sync: bool) -> Result<NodeRevision, Error> {
         let id = self.next_op_id();
         let work = async {
             if sync {
-                self.zk.sync(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
+                self.zk.quorum_sync().in_session(session).timeout(REQUEST_TIMEOUT).await?;
             }
             let (data, stat) = self.zk.get_data(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
             Ok(NodeRevision::new(&stat, writer_of(&data)))

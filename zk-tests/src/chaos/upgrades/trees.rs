@@ -59,13 +59,17 @@ fn try_read_all(ensemble: &Ensemble, deadline: Instant) -> io::Result<Option<Vec
         if before_reads != before_pause + 1 {
             continue;
         }
+        // A `sync` could leave the leader behind. Each of these is a transaction without changes.
+        for client in &clients {
+            client.quorum_sync().timeout(REQUEST_TIMEOUT).wait().map_err(io::Error::other)?;
+        }
         let trees = thread::scope(|scope| {
             let readers: Vec<_> = clients.iter().map(|client| scope.spawn(|| read(client))).collect();
             let trees = readers.into_iter().map(|reader| reader.join().expect("a reader does not panic"));
             trees.collect::<Result<Vec<_>, _>>()
         });
         let trees = trees.map_err(io::Error::other)?;
-        if mark()? == before_reads + 1 {
+        if mark()? == before_reads + clients.len() as i64 + 1 {
             return Ok(Some(trees));
         }
     }
@@ -73,7 +77,6 @@ fn try_read_all(ensemble: &Ensemble, deadline: Instant) -> io::Result<Option<Vec
 }
 
 fn read(client: &Client) -> Result<Tree, Error> {
-    client.sync("/").timeout(REQUEST_TIMEOUT).wait()?;
     let mut walk =
         TreeWalk::new(client, "/")?.filter(|path| path != SERVER_NODES).request_timeout(REQUEST_TIMEOUT).with_acl();
     let mut tree = Tree::new();

@@ -53,7 +53,7 @@ impl Round {
     /// Waits for some seconds. Afterwards, the witness reads all writes that were acknowledged.
     pub(super) async fn linger(&self) -> Verdict {
         self.actor.sleep(self.linger_time).await?;
-        Ok(self.witness.sync("/").await?)
+        Ok(self.witness.quorum_sync().await?)
     }
 
     /// Waits until a view shows something.

@@ -57,10 +57,10 @@ async fn wait_until_quiet(client: &RecordedClient) {
             return;
         }
     }
-    // A `sync` makes the server apply all earlier writes. Their watch events arrive before its
-    // reply.
+    // A `quorum_sync` makes the server apply all earlier writes. Their watch events arrive before
+    // its reply.
     for _ in 0..SYNC_ATTEMPTS {
-        if client.zk.sync(TREE).await.is_ok() {
+        if client.zk.quorum_sync().await.is_ok() {
             break;
         }
     }
