@@ -23,6 +23,26 @@
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! A fuzz target can also use the fuzzer's bytes directly. This example checks that decoding never
+//! panics, and that a decoded reply encodes back to the same bytes:
+//!
+//! ```
+//! use bytes::Bytes; // needs the dependency `bytes = "1"`
+//! use zk_proto::{record::GetDataResponse, wire::{Decoder, Encoder}};
+//!
+//! fn check(input: &[u8]) {
+//!     let mut decoder = Decoder::new(Bytes::copy_from_slice(input));
+//!     let Ok(reply) = decoder.get::<GetDataResponse>() else { return };
+//!     let mut bytes = bytes::BytesMut::new();
+//!     Encoder::new(&mut bytes).put(&reply);
+//!     assert_eq!(bytes, input[..bytes.len()]);
+//! }
+//!
+//! check(&[0xFF; 4]);
+//! check(&[[0; 4].as_slice(), &[0; 68]].concat());
+//! check(b"\x7f\xff\xff\xff claims two gigabytes, and is an error");
+//! ```
 
 use alloc::{string::String, vec::Vec};
 use core::{result::Result as StdResult, time::Duration};

@@ -42,6 +42,12 @@ pub mod recipes {}
 #[doc = include_str!("locks.md")]
 pub mod locks {}
 
+#[doc = include_str!("elections.md")]
+pub mod elections {}
+
+#[doc = include_str!("work_queues.md")]
+pub mod work_queues {}
+
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
@@ -63,13 +69,7 @@ pub mod embedding {}
 #[doc = include_str!("testing.md")]
 pub mod testing {}
 
-#[doc = include_str!("fuzzing.md")]
-pub mod fuzzing {}
-
 pub mod programs;
-
-#[doc = include_str!("shared_settings.md")]
-pub mod shared_settings {}
 
 #[doc = include_str!("service.md")]
 pub mod service {}
@@ -91,3 +91,11 @@ pub mod troubleshooting {}
 
 #[doc = include_str!("glossary.md")]
 pub mod glossary {}
+
+// Released versions have chapters at these paths, so the paths must keep compiling.
+
+#[doc(hidden)]
+pub mod fuzzing {}
+
+#[doc(hidden)]
+pub mod shared_settings {}

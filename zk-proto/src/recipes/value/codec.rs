@@ -35,6 +35,11 @@ use crate::client::Error;
 ///
 /// The client's driver also calls the codec, so its functions must not block or compute for long.
 /// If `read` panics there, the view treats the data as rejected.
+///
+/// Implement this trait for your own format or validation, or use a built-in codec. With the
+/// feature `json`, `Json::<Settings>::new()` is a codec for any type that `serde` can serialize and
+/// deserialize. With the feature `gzip`, `Gzip::new(codec)` compresses the data of another codec.
+/// To decode data that you have read yourself, import this trait, and call `codec.read(&data)`.
 pub trait ValueCodec: Send + Sync + 'static {
     /// The type of the values.
     type Value: Send + Sync + 'static;

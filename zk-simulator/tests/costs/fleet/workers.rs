@@ -47,7 +47,7 @@ pub(super) async fn send_mails(run: &Run) -> Fallible {
     fleet.run(async |client, _| work(run, &fleet, client).await, produce).await
 }
 
-/// The worker of the guide's chapter on recipes.
+/// The worker of the guide's chapter on work queues.
 async fn work(run: &Run, fleet: &Fleet<'_>, client: &Client) -> Fallible {
     let send_mail = async || {
         let is_sent = fleet.is_downstream_up();
