@@ -14,6 +14,10 @@
 //!   so the cluster resumes both for good.
 //! * It exempts syncs and rechecks from injected faults, because the test might end before the
 //!   client has recovered.
+//!
+//! With the feature `test-hooks`, this costs other clients a branch each time they take their lock.
+//! A longer session timeout in tests would need no hook, but the tested client would then differ
+//! from the client in production.
 
 use core::fmt;
 use std::sync::{Arc, Weak};

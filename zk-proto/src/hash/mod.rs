@@ -1,5 +1,10 @@
 //! A keyed hash function and a compact hash table, for looking up paths without the standard
 //! library. The key comes from the session's random seed.
+//!
+//! The standard `HashMap` would not do even where it exists: its own random seed would break the
+//! guarantee that the same calls give the same outputs. No code iterates over this table. For
+//! watches, a B-tree would take twice the memory and nearly twice the instructions. Requests need
+//! no map, because replies come in order.
 
 mod table;
 

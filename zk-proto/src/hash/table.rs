@@ -2,6 +2,8 @@
 //!
 //! The caller stores the keys that the ids refer to, and compares them only if the hashes are
 //! equal. A slot takes eight bytes, and the maximum load factor is 4/5.
+//!
+//! Chaining would halve the memory, but each lookup would miss the processor's cache.
 
 use alloc::vec::Vec;
 

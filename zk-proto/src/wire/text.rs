@@ -10,7 +10,8 @@ use bytes::Bytes;
 /// Java servers encode characters beyond U+FFFF as two three-byte sequences (CESU-8), and a server
 /// may send bytes that are not text at all. Both are accepted. Surrogate pairs are decoded to their
 /// character, and other invalid bytes to U+FFFD. The original bytes are kept, so encoding returns
-/// what was decoded.
+/// what was decoded. A strict decoder would break the connection because of a user name, and with a
+/// lossy one, a proxy could not forward the bytes that it received.
 ///
 /// Equality, order and hash are those of the text. A `Text` from a bare [`Session`](crate::Session)
 /// is a slice of the read buffer and keeps all of it alive; see [`Text::detach`]. A `Client`

@@ -42,9 +42,13 @@ use crate::{
 /// The real time that a test takes depends on its requests, not on the virtual time that passes,
 /// because idle clients send nothing:
 ///
-/// * Their heartbeats are counted, but not sent.
+/// * Their heartbeats are counted, but not sent. That changes neither `valid_until` nor the time of
+///   an expiry.
 /// * Recipes normally poll their nodes, in case an ACL makes the server withhold a watch event.
 ///   Here that polling starts only once an ACL denies a read.
+/// * The periodic `sync` of a lock holder starts only then, too. So tests show neither its cost,
+///   nor guards that are lost because it fails, and `valid_until` advances every quarter of the
+///   session timeout instead of every eighth. `TestServer` and the simulator do not suppress it.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
