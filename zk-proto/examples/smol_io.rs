@@ -1,5 +1,5 @@
 //! Runs the client on smol. The adapter consists of [`OnSmol`] and [`SmolIo`].
-//! `docs/embedding/runtimes.md` explains it.
+//! `docs/embedding/event-loops.md` explains it.
 //!
 //! ```text
 //! # with an in-memory server:

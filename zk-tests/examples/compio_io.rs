@@ -1,5 +1,5 @@
 //! Runs the client on compio, a completion-based runtime (io_uring, IOCP): the kernel owns each
-//! buffer until its operation completes. `docs/embedding/runtimes.md` explains it.
+//! buffer until its operation completes. `docs/embedding/event-loops.md` explains it.
 //!
 //! "The program's part" below uses the client. "The loop's part" adapts compio's sockets and
 //! timers.

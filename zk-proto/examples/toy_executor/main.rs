@@ -1,5 +1,5 @@
 //! The client without a runtime: tasks on a small executor, which waits in `poll(2)`, and one on a
-//! plain thread. `docs/embedding/runtimes.md` explains it.
+//! plain thread. `docs/embedding/event-loops.md` explains it.
 //!
 //! All of them increment a counter in one node: each reads it, and writes only if the version is
 //! still the same.

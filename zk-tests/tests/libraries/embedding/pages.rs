@@ -8,16 +8,17 @@ struct Page {
     sources: &'static [&'static str],
 }
 
-const PAGES: [Page; 3] = [
+const PAGES: [Page; 2] = [
     Page {
         name: "event-loops.md",
         sources: &[
             "zk-blocking/examples/own_loop.rs",
             "zk-proto/examples/mio_loop/main.rs",
             "zk-proto/examples/mio_loop/zookeeper.rs",
+            "zk-proto/examples/smol_io.rs",
+            "zk-tests/examples/compio_io.rs",
         ],
     },
-    Page { name: "runtimes.md", sources: &["zk-proto/examples/smol_io.rs", "zk-tests/examples/compio_io.rs"] },
     Page {
         name: "bare-protocol.md",
         sources: &[
