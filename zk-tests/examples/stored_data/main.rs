@@ -4,6 +4,11 @@
 //! `stored_data SERVER writer` and `stored_data SERVER reader` run at the same time, each with the
 //! other's output as its input. They go through the same [cases](Process::case) in step. The reader
 //! names each case that fails on standard error.
+//!
+//! The cases run on a real server, while the writer still holds its locks, claims and memberships.
+//! The stage fails if a recipe with a format of its own, or a layout, has no case. The reader also
+//! logs in with a deserialized `AuthInfo`, and resumes a session from the fields of the writer's
+//! `SessionTicket`.
 
 mod credentials;
 mod data;

@@ -11,6 +11,17 @@
 //! history. At the end the program prints a summary and the violations. The exit code is 1 after a
 //! violation, and 2 if the run is inconclusive: a flag is wrong, the servers do not start, or a
 //! checker had nothing to compare.
+//!
+//! A seed does not determine the system's scheduling, so a run does not repeat exactly. After a
+//! violation, the test saves the history and the servers' logs in `target/chaos`.
+//!
+//! Two bugs of ZooKeeper's servers can also fail these checks. Debian's ZooKeeper 3.8.0 has the
+//! first, so the run uses 3.9.4.
+//!
+//! | clients see | cause | in the servers' logs |
+//! |---|---|---|
+//! | stale reads, work items finished twice | a follower logs transactions while it synchronizes, does not apply them, and becomes leader | `Truncating log`, `Digests are not matching` |
+//! | ephemeral nodes of an expired session | a stopped and replaced leader continues, and reports the expiry before the new leader does | `Expiring session` on both servers |
 
 mod admin;
 mod check;

@@ -5,6 +5,19 @@
 //! lets the clients work, and compares the trees of all servers. The run ends at the first
 //! violation, because a later step may replace a damaged tree. The history checks and the exit
 //! codes are those of `chaos`.
+//!
+//! The nightly stage restarts the leader first in one run, and last in another. Clients use
+//! `compatible_with_3_4` until the last server of 3.4 is gone, and are then replaced by default
+//! clients.
+//!
+//! After each restart, half of the clients use only the restarted server. A step lasts until every
+//! recipe has worked again and every server has written a snapshot. Then the test pauses the
+//! clients, and compares the data, `Stat` and ACL of every node outside `/zookeeper` on all
+//! servers, at the same zxid.
+//!
+//! Any difference fails the run, also one that a server bug has caused. The history and the
+//! servers' logs are then in `target/upgrades`. For a shorter route, name its versions:
+//! `.ci/nightly upgrades -- 3.8.0 3.9.4 3.8.0`.
 
 mod route;
 mod steps;
