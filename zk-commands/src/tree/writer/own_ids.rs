@@ -4,7 +4,10 @@
 //! compare them with stored entries.
 //!
 //! Servers ignore the id of an `auth` entry. So `auth:bob:secret:w`, which zkCli's users often
-//! write, stands for the caller, whether that is Bob or not.
+//! write, applies to every identity of the caller, whether Bob is among them or not. An edit applies
+//! it only to the identity that it names. Other commands send it as it is, and warn.
+
+use std::collections::BTreeMap;
 
 use zk_proto::{
     AuthInfo,
@@ -15,33 +18,100 @@ use zk_proto::{
 use super::{UNCHANGED, grants::Grants};
 use crate::{
     failure::{About, Exit, Failure, ReadError},
-    session::Session,
+    note::warn_once,
+    options::Options,
+    session::{self, Session},
     tree::acl_entries::has_scheme,
 };
 
-/// Returns `entries` with an entry for each id of the session in place of each `auth` entry. Fails
-/// if such an entry names another identity.
+const NAME_IS_IGNORED: &str = "servers ignore the name in an entry of the scheme auth, and give its permissions to all \
+                               of this command's identities";
+const ADVICE: &str = "write auth::PERMISSIONS for all of your credentials, or digest:ID:PERMISSIONS for one user, with \
+                      the id that \"zk digest USER:PASSWORD\" prints";
+
+/// Returns `entries` with the ids that each `auth` entry stands for in its place. Fails if such an
+/// entry names none of the session's identities.
 ///
-/// `credentials` are those of the command's options, and `path` is the node to change.
+/// `path` is the node to change.
 pub(crate) fn expand_auth(
     session: &Session,
     path: &str,
-    credentials: &[AuthInfo],
+    options: &Options,
     entries: &[Acl],
 ) -> Result<Vec<Acl>, Failure> {
     if !has_auth_entry(entries) {
         return Ok(entries.to_vec());
     }
-    let own = own_entries(session, path, credentials).map_err(|failure| failure.with_note(UNCHANGED)).about(path)?;
-    let mut names = entries.iter().filter(|entry| has_scheme(entry, "auth")).filter_map(|entry| entry.id.id.as_deref());
-    if names.any(|name| !means_caller(name, &own)) {
+    let own = own_entries(session, path, options).map_err(|failure| failure.with_note(UNCHANGED)).about(path)?;
+    with_named_ids(entries, &own).ok_or_else(|| {
         // The message omits the name, which may contain a password.
-        let message = "an entry of the scheme auth can stand only for this command's credentials, but names others: \
-                       write auth::PERMISSIONS for your own, or digest:ID:PERMISSIONS for another user, with the id \
-                       that \"zk digest USER:PASSWORD\" prints";
-        return Err(Failure::usage(message).with_note(UNCHANGED).about(path));
+        let problem = "an entry of the scheme auth can stand only for this command's credentials, but names others";
+        Failure::usage(format_args!("{problem}: {ADVICE}")).with_note(UNCHANGED).about(path)
+    })
+}
+
+/// Checks the names in `acl`, or in the default ACL if `acl` is empty. See [`AuthNames`].
+pub(crate) fn check_auth_names(options: &Options, acl: &[Acl]) -> Result<(), Failure> {
+    let names = AuthNames::new(options)?;
+    if acl.is_empty() {
+        names.warn_if_ignored(&options.default_acl()?.unwrap_or_default());
+        return Ok(());
     }
-    Ok(with_own_ids(entries, &own))
+    names.check(acl)
+}
+
+/// Checks the names in `auth` entries that the server will expand. Sends no request.
+pub(super) struct AuthNames {
+    /// The command's identity, if a single password is its only credential.
+    sole_identity: Option<Acl>,
+}
+
+impl AuthNames {
+    pub(super) fn new(options: &Options) -> Result<Self, Failure> {
+        let settings = options.settings()?;
+        let has_others = settings.sasl.is_some() || settings.tls.cert.is_some() || settings.tls.key_store.is_some();
+        let mut passwords = digest_entries(options)?;
+        Ok(Self { sole_identity: if has_others || passwords.len() > 1 { None } else { passwords.pop() } })
+    }
+
+    /// Refuses different permissions for different users, and otherwise only warns.
+    pub(super) fn check(&self, acl: &[Acl]) -> Result<(), Failure> {
+        if tells_users_apart(acl) {
+            return Err(Failure::usage(format_args!("{NAME_IS_IGNORED}: {ADVICE}")).with_note(UNCHANGED));
+        }
+        self.warn_if_ignored(acl);
+        Ok(())
+    }
+
+    /// Warns if an entry may apply to another identity than it names. The default ACL gets only this
+    /// check, because services share that setting with `zk`.
+    pub(super) fn warn_if_ignored(&self, acl: &[Acl]) {
+        if acl.iter().filter_map(auth_name).any(|name| named_ids(name, self.sole_identity.as_slice()).is_empty()) {
+            warn_once(format_args!("{NAME_IS_IGNORED}: {ADVICE}"));
+        }
+    }
+}
+
+/// Returns whether `auth` entries give different permissions to different users, which a server
+/// never does.
+fn tells_users_apart(acl: &[Acl]) -> bool {
+    let mut perms_by_user = BTreeMap::new();
+    for entry in acl {
+        let Some(name) = auth_name(entry) else { continue };
+        let perms = perms_by_user.entry(user_of(name)).or_insert(Perms::NONE);
+        *perms = *perms | entry.perms;
+    }
+    perms_by_user.values().zip(perms_by_user.values().skip(1)).any(|(one, next)| one != next)
+}
+
+/// Returns the name of an `auth` entry without its scheme and its password.
+fn user_of(name: &str) -> &str {
+    let login = match name.split_once(':') {
+        Some(("sasl" | "x509", id)) => return id,
+        Some(("digest", login)) => login,
+        _ => name,
+    };
+    login.split_once(':').map_or(login, |(user, _)| user)
 }
 
 pub(super) fn has_auth_entry(acl: &[Acl]) -> bool {
@@ -59,14 +129,38 @@ pub(super) fn with_own_ids(acl: &[Acl], own: &[Acl]) -> Vec<Acl> {
     acl.iter().flat_map(expand).collect()
 }
 
-/// Returns whether the `name` in an `auth` entry is blank, or names one of the ids in `own`. It may
-/// begin with that id's scheme, as the value of `--auth` does.
-fn means_caller(name: &str, own: &[Acl]) -> bool {
+/// Like [`with_own_ids`], but an entry with a name gets only the ids that it names. Returns `None`
+/// if it names none.
+fn with_named_ids(acl: &[Acl], own: &[Acl]) -> Option<Vec<Acl>> {
+    let mut expanded = Vec::new();
+    for entry in acl {
+        let ids = match auth_name(entry) {
+            Some(name) => Some(named_ids(name, own)).filter(|ids| !ids.is_empty())?,
+            None => own.to_vec(),
+        };
+        expanded.extend(with_own_ids(std::slice::from_ref(entry), &ids));
+    }
+    Some(expanded)
+}
+
+/// Returns the name in an `auth` entry, unless it is blank.
+fn auth_name(entry: &Acl) -> Option<&str> {
     // Java code writes the empty id as `""`, and people copy the quotes.
-    let is_blank = name.split(':').all(|part| matches!(part, "" | "\"\"" | "''"));
+    let is_blank = |name: &str| name.split(':').all(|part| matches!(part, "" | "\"\"" | "''"));
+    entry.id.id.as_deref().filter(|name| has_scheme(entry, "auth") && !is_blank(name))
+}
+
+/// Returns the ids in `own` that `name` means. It may begin with the id's scheme, as the value of
+/// `--auth` does.
+fn named_ids(name: &str, own: &[Acl]) -> Vec<Acl> {
     let is_named_with_scheme =
         |own: &Acl| name.split_once(':').is_some_and(|(scheme, name)| has_scheme(own, scheme) && is_named(own, name));
-    is_blank || own.iter().any(|own| is_named(own, name) || is_named_with_scheme(own))
+    let mut ids: Vec<_> = own.iter().filter(|own| is_named(own, name) || is_named_with_scheme(own)).cloned().collect();
+    // With its password, a digest user is not the SASL user of the same name.
+    if name.trim_end_matches(':').contains(':') && ids.iter().any(|id| has_scheme(id, "digest")) {
+        ids.retain(|id| has_scheme(id, "digest"));
+    }
+    ids
 }
 
 /// Returns whether `name` means the id of `own`. It may be that id, `USER`, `USER:` or
@@ -88,7 +182,7 @@ fn is_named(own: &Acl, name: &str) -> bool {
 }
 
 /// Returns an entry with all permissions for each id under which the session has authenticated.
-pub(super) fn own_entries(session: &Session, path: &str, credentials: &[AuthInfo]) -> Result<Vec<Acl>, Failure> {
+pub(super) fn own_entries(session: &Session, path: &str, options: &Options) -> Result<Vec<Acl>, Failure> {
     let unknown_ids = || {
         let advice = "name them in the entries (\"zk digest\", \"zk x509\")";
         Failure::new(Exit::Other, format_args!("cannot tell which ids the scheme auth stands for: {advice}"))
@@ -99,13 +193,8 @@ pub(super) fn own_entries(session: &Session, path: &str, credentials: &[AuthInfo
             failure => failure,
         })?;
     // `whoAmI` omits the hashes of digest ids, so compute these ids from the passwords.
-    let mut own = Vec::new();
-    for entry in credentials.iter().filter_map(digest_entry) {
-        if !own.contains(&entry) {
-            own.push(entry);
-        }
-    }
-    // A server may use another hash algorithm, and `addauth` in the shell adds further passwords.
+    let mut own = digest_entries(options)?;
+    // A server may use another hash algorithm.
     let grants = Grants::probe(session, &session.client.root().to_server(path), [&*own].into_iter())?;
     let digest_ids = identities.iter().filter(|info| info.auth_scheme.as_deref() == Some("digest")).count();
     if digest_ids != own.len() || !own.chunks(1).all(|entry| grants.may_allow(entry, Perms::ALL)) {
@@ -124,6 +213,17 @@ pub(super) fn own_entries(session: &Session, path: &str, credentials: &[AuthInfo
         return Err(Failure::new(Exit::Other, message));
     }
     Ok(own)
+}
+
+/// Returns an entry for each distinct password of the options, and of `addauth` in the shell.
+fn digest_entries(options: &Options) -> Result<Vec<Acl>, Failure> {
+    let mut entries = Vec::new();
+    for entry in options.settings()?.auth.iter().chain(&session::added_auth(options)).filter_map(digest_entry) {
+        if !entries.contains(&entry) {
+            entries.push(entry);
+        }
+    }
+    Ok(entries)
 }
 
 fn digest_entry(credentials: &AuthInfo) -> Option<Acl> {

@@ -58,7 +58,8 @@ fn auth_stands_for_the_credentials_of_the_command() {
     assert_eq!(acl_of(&server, "/a"), [full_access_for("eve")]);
 
     zk.run("acl add / auth::r").fails(exit::ERROR, &["no credentials", "nothing was changed"]);
-    zk.run_with_stdin("shell", "addauth digest eve:pw\nacl add / auth::r").fails(exit::ERROR, &["which ids"]);
+    zk.run_with_stdin("shell", "addauth digest eve:pw\nacl add / auth::r").ok();
+    assert_eq!(acl_of(&server, "/")[1], format!("{}:r", id_of("eve")));
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn an_auth_entry_that_names_other_credentials_is_refused() {
 }
 
 #[test]
-fn an_auth_entry_that_names_own_credentials_stands_for_all_of_them() {
+fn an_auth_entry_that_names_own_credentials_stands_for_only_those() {
     for name in ["eve", "eve:", "eve:pw", "digest:eve:pw", &digest_id("eve", "pw"), ":", "\"\""] {
         let (server, zk) = in_memory();
         zk.ok(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} create /a --acl auth::cdrwa"));
@@ -90,7 +91,9 @@ fn an_auth_entry_that_names_own_credentials_stands_for_all_of_them() {
             zk.command(&["--auth", "digest:bob:pw", "--auth", "digest:eve:pw", "acl", "remove", "/a", &entry]);
         Outcome::of(remove.output().unwrap()).ok();
 
-        assert_eq!(acl_of(&server, "/a"), ["bob", "eve"].map(|user| format!("{}:cdra", id_of(user))), "{name}");
+        let of_bob = if name.contains("eve") { "cdrwa" } else { "cdra" };
+        let expected = [format!("{}:{of_bob}", id_of("bob")), format!("{}:cdra", id_of("eve"))];
+        assert_eq!(acl_of(&server, "/a"), expected, "{name}");
     }
 }
 

@@ -4,6 +4,7 @@
 mod acl_edits;
 mod acl_protection;
 mod acl_set;
+mod auth_names;
 mod backups;
 mod dry_runs;
 #[cfg(unix)]
