@@ -24,7 +24,12 @@ use crate::{
     text::and_others,
 };
 
-const ADVICE: &str = "remove this snapshot from the copy, so that servers use the one before, and check again";
+/// What the check does if a server of any version would lose an ACL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum LostAcls {
+    Warn,
+    Fail,
+}
 
 /// Follows a replay on two generations of servers.
 pub(super) struct AclCheck {
@@ -84,18 +89,33 @@ impl AclCheck {
     }
 
     /// Fails if a current server would not start, or would not restore the ACL of each node of the
-    /// replayed `tree`. Warns if only an older server would fail so.
-    pub(super) fn finish(self, snapshot: &Path, tree: &Tree) -> Result<(), Failure> {
-        if let Some(problem) = self.problem_of_current_servers(tree) {
-            return Err(Failure::new(Exit::Other, problem).with_note(ADVICE).about(snapshot.display()));
+    /// replayed `tree`. Warns if only an older server would fail so. `lost_acls` overrides both.
+    ///
+    /// `is_oldest` says that the files have no snapshot before this one.
+    pub(super) fn finish(
+        self,
+        snapshot: &Path,
+        is_oldest: bool,
+        tree: &Tree,
+        lost_acls: Option<LostAcls>,
+    ) -> Result<(), Failure> {
+        let (problem, default) = if let Some(problem) = self.problem_of_current_servers(tree) {
+            (problem, LostAcls::Fail)
+        } else if let Some(node) = self.older.stopped_at.as_ref().or_else(|| self.older.node_with_wrong_acl(tree)) {
+            let effect = "servers before 3.8.5 and 3.9.4 may not start, or may give it none or that of another node";
+            (format!("the snapshot lacks the ACL of {node}, so {effect}"), LostAcls::Warn)
+        } else {
+            return Ok(());
+        };
+        let advice = if is_oldest {
+            "there is no earlier snapshot, so keep this one"
+        } else {
+            "remove this snapshot from a spare copy, so that servers use the one before, and check that copy"
+        };
+        if lost_acls.unwrap_or(default) == LostAcls::Fail {
+            return Err(Failure::new(Exit::Other, problem).with_note(advice).about(snapshot.display()));
         }
-        if let Some(node) = self.older.stopped_at.as_ref().or_else(|| self.older.node_with_wrong_acl(tree)) {
-            note(format_args!(
-                "zk: warning: {}: the snapshot lacks the ACL of {node}, so servers before 3.8.5 and 3.9.4 may not \
-                 start, or not restore it: {ADVICE}",
-                snapshot.display()
-            ));
-        }
+        note(format_args!("zk: warning: {}: {problem}; {advice}", snapshot.display()));
         Ok(())
     }
 

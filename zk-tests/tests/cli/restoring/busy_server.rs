@@ -73,6 +73,48 @@ fn a_missing_acl_is_reported_only_if_the_replay_needs_it() {
     }
 }
 
+/// Returns files from which only servers before 3.8.5 and 3.9.4 do not restore an ACL.
+pub(super) fn copy_that_needs_a_current_server(name: &str) -> String {
+    changed_copy_of(MISSING_ACL, name, "mv snapshot.7 snapshot.6")
+}
+
+#[test]
+fn the_option_for_lost_acls_decides_for_servers_of_all_versions() {
+    for (change, stops) in ACL_CASES {
+        let copy = changed_copy_of(MISSING_ACL, "acl-option", change);
+        for (action, code) in [("warn", 0), ("fail", exit::ERROR)] {
+            let outcome = run_offline(&["snapshot", "--check", "--lost-acls", action, &copy]);
+
+            match stops {
+                Stops::None => _ = outcome.ok(),
+                Stops::Older | Stops::Current => {
+                    assert!(outcome.code == Some(code) && outcome.stderr.contains("lacks the ACL"), "{outcome}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_option_for_lost_acls_needs_a_check_and_hides_no_other_problem() {
+    let copy = changed_copy_of(MISSING_ACL, "acl-truncated", "resize 100 log.c");
+
+    run_offline(&["snapshot", "--check", "--lost-acls=warn", &copy]).fails(exit::ERROR, &["truncated"]);
+    for option in ["--json", "--list"] {
+        run_offline(&["snapshot", "--lost-acls=warn", option, &copy]).fails(exit::USAGE, &["--lost-acls"]);
+    }
+}
+
+#[test]
+fn the_check_advises_keeping_the_only_snapshot() {
+    for (change, code) in [("true", exit::ERROR), ("mv snapshot.7 snapshot.6", 0)] {
+        let outcome = check(&changed_copy_of(MISSING_ACL, "only-snapshot", &format!("rm snapshot.[02]; {change}")));
+
+        assert_eq!(outcome.code, Some(code), "{outcome}");
+        assert!(outcome.stderr.contains("keep this one") && !outcome.stderr.contains("remove"), "{outcome}");
+    }
+}
+
 /// Encodes a transaction that sets an ACL with one entry, for all clients.
 fn set_world_acl(path: &str, perms: Perms, version: i32) -> Vec<u8> {
     let number = |value: i32| value.to_be_bytes().to_vec();

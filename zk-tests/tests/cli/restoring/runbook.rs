@@ -2,6 +2,10 @@
 
 use zk_testing::ensemble::{Builder, Ensemble, Server};
 
+use super::{
+    busy_server::{copies_that_lose_an_acl, copy_that_needs_a_current_server},
+    check::start_from,
+};
 use crate::{
     prelude::*,
     server_files::{empty_folder, run_offline},
@@ -286,4 +290,45 @@ fn a_new_server_with_local_sessions_can_be_backed_up() {
     let (_, zxid) = back_up(ensemble.server(0), "local-sessions");
 
     assert!(zxid.starts_with("0x1000000"), "{zxid}");
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_backup_that_lacks_an_acl_is_kept_and_flagged_and_restores_once_the_loss_is_accepted() {
+    let server = Builder::new().property("preAllocSize", "64").start().unwrap();
+    server.kill().unwrap();
+    let [(files, _), _] = copies_that_lose_an_acl("flagged");
+    let zk = start_from(&server, &files).unwrap();
+    zk.ok("create /config good");
+    let data = server.data_directory().display().to_string();
+    let backup = format!("{}/the backup", empty_folder("flagged").display());
+    let mut variables = vec![("BACKUP", &*backup), ("LOG_DIR", &*data), ("HIGHEST", "0"), ("ZXID", "0")];
+
+    let flagged = RunbookStep::BackUp.try_run(&server, &variables);
+
+    assert!(flagged.code == Some(exit::ERROR) && flagged.stderr.contains("lacks the ACL"), "{flagged}");
+    zk.ok("set /config bad");
+    server.kill().unwrap();
+    RunbookStep::ReplaceData.try_run(&server, &variables).fails(exit::ERROR, &["lacks the ACL"]);
+
+    variables.push(("LOST_ACLS", "warn"));
+    RunbookStep::ReplaceData.run(&server, &variables);
+    RunbookStep::WriteEpochs.run(&server, &variables);
+    server.start_again().unwrap();
+
+    assert_eq!(zk.ok("--timeout 60s get /config"), "good");
+}
+
+#[test]
+#[ignore = "nightly"]
+fn a_restore_refuses_files_from_which_only_older_servers_lose_an_acl() {
+    let server = builder().start().unwrap();
+    Zk::on(server.connect_string()).ok("create /current");
+    server.kill().unwrap();
+    let backup = copy_that_needs_a_current_server("older-servers");
+
+    let outcome = RunbookStep::ReplaceData.try_run(&server, &[("BACKUP", &backup)]);
+
+    outcome.fails(exit::ERROR, &["servers before 3.8.5"]);
+    assert!(run_offline(&["log", log_dir(&server).to_str().unwrap()]).stdout_text().contains("/current"));
 }
