@@ -124,6 +124,54 @@ fn with_data_a_burst_of_changes_ends_on_the_latest_value() {
 }
 
 #[test]
+fn with_data_the_events_that_have_arrived_share_a_read_and_keep_to_the_count() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    let mut watch = zk.start("watch --data -n 150 /a");
+    watch.stderr_line();
+
+    zk.run_with_stdin("multi", "set /a x\n".repeat(200)).ok();
+
+    let printed = std::io::read_to_string(watch.stdout.take().unwrap()).unwrap();
+    assert_eq!(printed, "NodeDataChanged /a\nx\n".repeat(150));
+    // One read checks the permission. All events have arrived before the reply to the second.
+    assert!(server.requests()[&OpCode::GetData] <= 3, "{:?}", server.requests());
+}
+
+#[test]
+fn with_data_a_burst_on_many_nodes_keeps_its_order() {
+    let (_server, zk) = in_memory();
+    let mut watch = zk.start("watch -R --data /");
+    watch.stderr_line();
+
+    let recreate = |number| format!("create /{number}\ndelete /{number}\ncreate /{number} {number}\n");
+    zk.run_with_stdin("multi", String::from_iter((0..100).map(recreate))).ok();
+
+    for number in 0..100 {
+        let created = format!("NodeCreated /{number}\n{number}");
+        let printed = [(); 5].map(|()| watch.stdout_line()).join("\n");
+        assert_eq!(printed, format!("{created}\nNodeDeleted /{number}\n{created}"));
+    }
+}
+
+#[test]
+fn with_data_a_gap_that_ends_a_burst_is_printed() {
+    // More nodes than `zk` reads at once, so that events still wait when the first read is lost.
+    const NODES: usize = 50;
+    let (server, zk) = in_memory();
+    let mut watch = zk.start("watch -R --data /a");
+    watch.stderr_line();
+    zk.ok("create /a top");
+    assert_eq!([watch.stdout_line(), watch.stdout_line()], ["NodeCreated /a", "top"]);
+    server.cut_after(OpCode::GetData);
+
+    zk.run_with_stdin("multi", "create -s /a/n x\n".repeat(NODES)).ok();
+
+    let mut lines = std::iter::repeat_with(|| watch.stdout_line()).take(2 * NODES + 1);
+    assert!(lines.any(|line| line == "Resync /a"));
+}
+
+#[test]
 fn with_data_a_lost_read_is_repeated() {
     let (server, zk) = in_memory();
     let mut watch = zk.start("watch --data /a");
