@@ -9,7 +9,7 @@ use std::{
     future::{Future, IntoFuture, poll_fn},
     pin::pin,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard, Once, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     task::{Poll, Waker},
@@ -32,6 +32,8 @@ static STATE: Mutex<State> = Mutex::new(State {
     is_process_ending: false,
     ctrl_c_ends_only_command: false,
     is_command_interrupted: false,
+    needs_output: false,
+    is_output_closed: false,
     waker: None,
 });
 
@@ -42,6 +44,10 @@ struct State {
     ctrl_c_ends_only_command: bool,
     /// The user has pressed Ctrl-C in the shell since the current command began.
     is_command_interrupted: bool,
+    /// An [`OutputGuard`] exists.
+    needs_output: bool,
+    /// The reader of standard output has ended.
+    is_output_closed: bool,
     /// Wakes the thread that waits in [`wait`].
     waker: Option<Waker>,
 }
@@ -84,7 +90,7 @@ fn handle_interrupt(interrupt: Interrupt, json: bool) {
         return;
     }
     if ends_only_command {
-        interrupt_command();
+        update_and_wake(|state| state.is_command_interrupted = true);
         return;
     }
     state().is_process_ending = true;
@@ -95,10 +101,10 @@ fn handle_interrupt(interrupt: Interrupt, json: bool) {
     interrupt.end_process();
 }
 
-/// Makes the shell's current command fail, in `check` or `wait`.
-fn interrupt_command() {
+/// Changes the state, and lets [`wait`] see the change.
+fn update_and_wake(change: impl FnOnce(&mut State)) {
     let mut state = state();
-    state.is_command_interrupted = true;
+    change(&mut state);
     let waker = state.waker.take();
     drop(state);
     if let Some(waker) = waker {
@@ -172,7 +178,31 @@ pub(crate) fn check() -> Result<(), Failure> {
     if state().is_command_interrupted { Err(Failure::Silent(INTERRUPTED_EXIT_CODE)) } else { Ok(()) }
 }
 
-/// Waits for a future without a time limit. Fails if the user presses Ctrl-C in the shell.
+/// While the guard exists, makes [`wait`] fail once the reader of standard output has ended.
+pub(crate) fn end_wait_if_output_closes() -> OutputGuard {
+    static THREAD: Once = Once::new();
+    let observe = || {
+        if platform::wait_until_output_closes() {
+            update_and_wake(|state| state.is_output_closed = true);
+        }
+    };
+    // Without the thread, the next write notices the closed pipe.
+    THREAD.call_once(|| _ = thread::Builder::new().name("output".into()).spawn(observe));
+    state().needs_output = true;
+    OutputGuard
+}
+
+/// The guard of [`end_wait_if_output_closes`].
+pub(crate) struct OutputGuard;
+
+impl Drop for OutputGuard {
+    fn drop(&mut self) {
+        state().needs_output = false;
+    }
+}
+
+/// Waits for a future without a time limit. Fails if the user presses Ctrl-C in the shell, and
+/// as [`end_wait_if_output_closes`] says.
 pub(crate) fn wait<F: IntoFuture>(future: F) -> Result<F::Output, Failure> {
     let mut future = pin!(future.into_future());
     poll_fn(|cx| {
@@ -182,6 +212,9 @@ pub(crate) fn wait<F: IntoFuture>(future: F) -> Result<F::Output, Failure> {
         let mut state = state();
         if state.is_command_interrupted {
             return Poll::Ready(Err(Failure::Silent(INTERRUPTED_EXIT_CODE)));
+        }
+        if state.needs_output && state.is_output_closed {
+            return Poll::Ready(Err(Failure::ClosedPipe));
         }
         state.waker = Some(cx.waker().clone());
         Poll::Pending

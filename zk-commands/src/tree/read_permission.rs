@@ -61,7 +61,7 @@ impl<'a> ReadPermission<'a> {
         Self { client, request_timeout: session.request_timeout, path, last_read: None, is_denied: false }
     }
 
-    /// Prints a warning if the node has become unreadable. Fails only if the user presses Ctrl-C.
+    /// Prints a warning if the node has become unreadable. Fails only as [`interrupt::wait`] does.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
         match interrupt::wait(self.test_read())? {
             Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => self.is_denied = false,

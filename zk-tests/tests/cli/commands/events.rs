@@ -233,6 +233,39 @@ fn a_watch_ends_quietly_when_its_output_is_closed() {
 }
 
 #[test]
+fn a_watch_ends_without_an_event_when_its_pipe_loses_its_reader() {
+    let (server, zk) = in_memory();
+    for line in ["watch /a", "watch -R --data /a"] {
+        let mut watch = zk.start(line);
+        watch.wait_for_stderr("watching");
+
+        drop(watch.stdout.take());
+
+        wait_until(|| server.sessions().is_empty());
+        let Exited { status, stderr } = watch.wait_for_exit();
+        assert_eq!((status.code(), &*stderr), (Some(0), ""));
+    }
+}
+
+#[test]
+fn a_watch_with_a_count_or_a_command_outlasts_the_reader_of_its_pipe() {
+    let (server, zk) = in_memory();
+    let [mut counting, _with_command, plain] = ["watch -n 1 /a", "watch /a -- zk rm /a", "watch /a"].map(|line| {
+        let mut watch = zk.start(line);
+        watch.wait_for_stderr("watching");
+        drop(watch.stdout.take());
+        watch
+    });
+
+    plain.wait_for_exit();
+
+    assert!(counting.child.try_wait().unwrap().is_none());
+    zk.ok("create /a");
+    assert!(counting.wait_for_exit().status.success());
+    wait_until(|| server.node("/a").is_none());
+}
+
+#[test]
 fn wait_ends_when_a_node_is_created_changed_or_deleted() {
     on_each_server("wait", |zk| {
         let until_created = zk.start("wait /a");
