@@ -16,6 +16,10 @@ use std::{
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use serde_json::Value;
+use zk_proto::{
+    Chroot,
+    path::{self, hide_options},
+};
 
 use crate::text::escape;
 
@@ -27,9 +31,26 @@ thread_local! {
     static QUEUE: RefCell<Option<SyncSender<String>>> = const { RefCell::new(None) };
 }
 
+/// The paths that [`hide_options_of`] has recorded.
+static PATHS_WITH_OPTIONS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Keeps the options of a chroot such as `/app;password=secret` out of all later messages. Many of
+/// these name a node by its server path, such as a quota's node or a parent of the chroot.
+pub(crate) fn hide_options_of(chroot: &Chroot) {
+    let paths = path::ancestors(chroot.as_str()).filter(|path| hide_options(path) != *path);
+    PATHS_WITH_OPTIONS.lock().unwrap_or_else(PoisonError::into_inner).extend(paths.map(String::from));
+}
+
+/// Returns a part of a message without the options of any chroot.
+pub(crate) fn redact(text: String) -> String {
+    let paths = PATHS_WITH_OPTIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    // In reverse order, each path comes before its prefixes, which would hide only a part of it.
+    paths.iter().rev().fold(text, |text, path| text.replace(path, &hide_options(path)))
+}
+
 /// Prints a line on standard error, with control characters escaped. Ignores write errors.
 pub(crate) fn note(text: impl fmt::Display) {
-    let line = format!("{}\n", escape::line(&text.to_string()));
+    let line = format!("{}\n", escape::line(&redact(text.to_string())));
     QUEUE.with_borrow(|queue| match queue {
         Some(queue) => _ = queue.try_send(line),
         None => print(line),
@@ -84,14 +105,16 @@ pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap:
 }
 
 /// Redacts credentials and ACL entries in a parse error: `digest:bob:secret` becomes `digest:…`.
+/// Also redacts the options of a misplaced server list.
 pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         let Some(ContextValue::String(word)) = error.get(kind) else { continue };
         let is_scheme = |text: &str| text.starts_with(char::is_alphabetic) && !text.contains('/');
-        let Some((scheme, rest)) = word.split_once(':') else { continue };
-        if is_scheme(scheme) && rest.contains(':') {
-            error.insert(kind, ContextValue::String(format!("{scheme}:…")));
-        }
+        let shown = match word.split_once(':') {
+            Some((scheme, rest)) if is_scheme(scheme) && rest.contains(':') => format!("{scheme}:…"),
+            _ => word.clone(),
+        };
+        error.insert(kind, ContextValue::String(hide_options(&shown).into()));
     }
     error
 }

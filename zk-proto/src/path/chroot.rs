@@ -22,7 +22,7 @@ use super::{CONFIG_NODE, PathError, validate};
 /// assert_eq!(root.to_client("/apple"), None);
 /// # Ok::<(), zk_proto::path::PathError>(())
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 // Each request and each watch stores a chroot. `Arc<Box<str>>` takes one word, `Arc<str>` two.
 pub struct Chroot(Option<Arc<Box<str>>>);
 
@@ -68,6 +68,13 @@ impl Chroot {
         join_parts(self.server_parts(path))
     }
 
+    /// Like [`to_server`](Self::to_server), for a log: applies [`hide_options`] to the chroot.
+    #[cfg(feature = "client")]
+    pub(crate) fn to_logged(&self, path: &str) -> String {
+        let (root, rest) = self.server_parts(path);
+        [&*hide_options(root), rest].concat()
+    }
+
     /// Translates the path of a sequential create from the client's view to the server's.
     ///
     /// The server appends the number at the end. So under the chroot `/app`, the path `/` must
@@ -111,6 +118,24 @@ impl Chroot {
 impl fmt::Display for Chroot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_none() { "/" } else { self.as_str() })
+    }
+}
+
+/// Omits what looks like the options of a URL, which may contain a password.
+impl fmt::Debug for Chroot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Chroot").field(&self.0.as_deref().map(|path| hide_options(path))).finish()
+    }
+}
+
+/// The characters that begin the options or the comment of a URL. JDBC uses `;`.
+pub const OPTION_MARKS: [char; 3] = ['?', '#', ';'];
+
+/// Shortens `/app?password=secret` to `/app?…`, for a message about a chroot or a connect string.
+pub fn hide_options(text: &str) -> Cow<'_, str> {
+    match text.find(OPTION_MARKS).filter(|mark| text[*mark..].contains('=')) {
+        Some(mark) => Cow::Owned([&text[..=mark], "…"].concat()),
+        None => Cow::Borrowed(text),
     }
 }
 

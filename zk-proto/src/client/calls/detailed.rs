@@ -48,7 +48,7 @@ impl fmt::Display for CallError {
         if let Some(path) = &self.path {
             write!(f, " {path:?}")?;
             if !self.root.is_none() {
-                write!(f, " below the chroot {:?}", self.root.as_str())?;
+                write!(f, " below the chroot {:?}", crate::path::hide_options(self.root.as_str()))?;
             }
         }
         write!(f, ": {}", self.error)?;

@@ -111,7 +111,7 @@ mod on {
             };
             let Some(context) = self.context else { return };
             let CallError { operation, path, root, error, .. } = context.into_call_error(error.clone());
-            let path = path.as_deref().map(|path| field::debug(root.to_server(path)));
+            let path = path.as_deref().map(|path| field::debug(root.to_logged(path)));
             // Missing nodes and conflicts are routine for recipes, so only a refusal is a warning.
             // A background task (`RecipeTask`) gets none here, because it retries and reports the
             // refusal itself.

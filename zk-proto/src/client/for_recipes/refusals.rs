@@ -87,7 +87,7 @@ impl UndeletedNode {
         let node = Self {
             shared,
             #[cfg(feature = "tracing")]
-            path: client.root().to_server(path).into(),
+            path: client.root().to_logged(path),
         };
         #[cfg(feature = "tracing")]
         tracing::warn!(target: "zk::cleanup", path = ?node.path, %error, "could not delete a node; retrying");

@@ -175,7 +175,9 @@ fn lock_show_warns_if_no_output_may_not_mean_a_free_lock() {
 #[test]
 fn a_chroot_with_options_gets_one_warning_that_omits_them() {
     let (_server, zk) = in_memory();
-    for (chroot, shown) in [("/app?password=hunter2", "/app?…"), ("/app#hunter2", "/app#…")] {
+    for (chroot, shown) in
+        [("/app?password=hunter2", "/app?…"), ("/app#hunter2", "/app#…"), ("/app;password=hunter2", "/app;…")]
+    {
         zk.ok(&format!("create {chroot}"));
         let servers = format!("{}{chroot}", zk.servers());
         let other = Zk::on(&servers);
@@ -187,6 +189,26 @@ fn a_chroot_with_options_gets_one_warning_that_omits_them() {
 
         assert!(!other.run("ls /").stderr.contains("hunter2"));
         assert_fails_without_warning(other.run("get /missing"), exit::NO_NODE);
+    }
+}
+
+#[test]
+fn no_error_shows_the_options_of_a_server_list() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /old;password=hunter2/a");
+    zk.ok("acl set /zookeeper/quota world:anyone:ra");
+    zk.ok("acl set / world:anyone:ra");
+    let assert_hidden = |outcome: Outcome| {
+        assert!(outcome.code != Some(0) && !outcome.to_string().contains("hunter2"), "{outcome}");
+    };
+    for tail in ["/old;password=hunter2", "/new?password=hunter2/hunter2", ";password=hunter2"] {
+        let servers = format!("{}{tail}", zk.servers());
+        let mirror = format!("mirror / /a --other {servers}");
+        for line in ["get /b", "create /a", "create -p /a", "quota /a --nodes 5", &mirror] {
+            assert_hidden(Zk::on(&servers).run(line));
+            assert_hidden(Zk::on(&servers).run(&format!("--json {line}")));
+        }
+        assert_hidden(zk.run(&format!("{servers} ls /")));
     }
 }
 
