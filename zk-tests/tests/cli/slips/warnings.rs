@@ -290,3 +290,18 @@ fn mirror_warns_of_data_versions_that_the_copies_lack() {
     assert!(following.stderr_line().contains("following"));
     assert!(following.stderr_line().contains("data version"));
 }
+
+#[test]
+fn a_line_warns_of_an_option_that_the_session_of_the_shell_lacks() {
+    let (_server, zk) = in_memory();
+    for (option, name) in [("--max-size 4M", "--max-size"), ("--read-only", "--read-only")] {
+        let line = format!("set / x {option}");
+
+        assert_warns(zk.run_with_stdin("shell", format!("{line}\n{line}")), "", &format!("{name} on a line"));
+
+        zk.run_with_stdin(&format!("{option} shell"), &*line).ok();
+        // With its own credentials, the line gets its own session.
+        zk.run_with_stdin("shell", format!("{line} {OPS}")).ok();
+    }
+    zk.run_with_stdin("shell", "get / --max-size 10k").ok();
+}
