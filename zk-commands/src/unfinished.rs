@@ -60,9 +60,7 @@ pub(crate) fn report_on_early_end<T>(
     // If a signal is ending the process, its handler prints the report. Do not print a second one.
     interrupt::park_if_process_is_ending();
     outcome.map_err(|failure| match failure {
-        Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => {
-            failure.with_note(progress_message())
-        }
+        Failure::Details(_) if done() > 0 || failure.is(Exit::Connection) => failure.with_note(progress_message()),
         // The error is already printed, so there is no message to append the progress to. Print it
         // separately, whatever the count.
         Failure::Silent(_) => {

@@ -89,7 +89,7 @@ impl<'a> ReadPermission<'a> {
         // An outer error ends the walk, whereas an error in `listing` concerns only that node.
         // `take` applies the limit again, because the tree may have grown since it was counted.
         let mut descendants = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(MAX_CHECKED_DESCENDANTS);
-        let is_no_auth = |failure: &Failure| failure.code() == Exit::NoAuth as u8;
+        let is_no_auth = |failure: &Failure| failure.is(Exit::NoAuth);
         if let Some((position, _)) = descendants.find(|(_, listing)| listing.as_ref().is_err_and(is_no_auth)) {
             warn_unreadable(&position.path);
         }

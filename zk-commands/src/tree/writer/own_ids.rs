@@ -189,7 +189,7 @@ pub(super) fn own_entries(session: &Session, path: &str, options: &Options) -> R
     };
     let identities =
         session.read(session.client.who_am_i()).map_err(|ReadError(error)| match Failure::from(error) {
-            failure if failure.code() == Exit::Other as u8 => unknown_ids().with_note("servers before 3.7 do not tell"),
+            failure if failure.is(Exit::Other) => unknown_ids().with_note("servers before 3.7 do not tell"),
             failure => failure,
         })?;
     // `whoAmI` omits the hashes of digest ids, so compute these ids from the passwords.
