@@ -21,7 +21,7 @@ use zk_proto::{
     path::{self, hide_options},
 };
 
-use crate::text::escape;
+use crate::text::{escape, shorten_message, shorten_word};
 
 /// How many notes may wait for standard error. Further ones are dropped.
 const QUEUE_LEN: usize = 1024;
@@ -50,7 +50,7 @@ pub(crate) fn redact(text: String) -> String {
 
 /// Prints a line on standard error, with control characters escaped. Ignores write errors.
 pub(crate) fn note(text: impl fmt::Display) {
-    let line = format!("{}\n", escape::line(&redact(text.to_string())));
+    let line = format!("{}\n", escape::line(&shorten_message(&redact(text.to_string()))));
     QUEUE.with_borrow(|queue| match queue {
         Some(queue) => _ = queue.try_send(line),
         None => print(line),
@@ -105,7 +105,7 @@ pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap:
 }
 
 /// Redacts credentials and ACL entries in a parse error: `digest:bob:secret` becomes `digest:…`.
-/// Also redacts the options of a misplaced server list.
+/// Also redacts the options of a misplaced server list, and shortens a long word.
 pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         let Some(ContextValue::String(word)) = error.get(kind) else { continue };
@@ -114,7 +114,7 @@ pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
             Some((scheme, rest)) if is_scheme(scheme) && rest.contains(':') => format!("{scheme}:…"),
             _ => word.clone(),
         };
-        error.insert(kind, ContextValue::String(hide_options(&shown).into()));
+        error.insert(kind, ContextValue::String(shorten_word(&hide_options(&shown)).into()));
     }
     error
 }
@@ -124,6 +124,8 @@ pub(crate) fn print_parse_error(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     // A closed standard error or output is not a failure.
     _ = if error.use_stderr() {
+        let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+        let text = if is_help { text.as_str().into() } else { shorten_message(&text) };
         io::stderr().write_all(escape::lines(&text).as_bytes())
     } else {
         io::stdout().write_all(text.as_bytes())

@@ -9,7 +9,7 @@ use std::{
     ffi::{OsStr, OsString},
 };
 
-use crate::platform;
+use crate::{platform, text::shorten_word};
 
 /// Bounds memory use: a parsed word takes far more memory than its text.
 const MAX_WORDS: usize = 1_000_000;
@@ -49,6 +49,7 @@ fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
             let (word, after) = split_at_blank(rest);
             if word.contains(['"', '\'']) && !keeps_inner_quotes(word, &words, dialect) {
                 let quote = if word.contains('\'') { "double" } else { "single" };
+                let word = shorten_word(word);
                 return Err(format!("{word:?} has quotes in it: put all of the word into {quote} quotes"));
             }
             (word.as_bytes().to_vec(), after)

@@ -1,8 +1,8 @@
-//! Parses and formats durations, sizes, sessions and dates.
+//! Parses and formats durations, sizes, sessions and dates, and shortens messages.
 
 pub(crate) mod escape;
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use jiff::Timestamp;
 use zk_proto::SessionId;
@@ -77,6 +77,29 @@ pub(crate) fn and_others(count: usize) -> String {
     }
 }
 
+/// Shortens a word of the input that a message quotes.
+pub(crate) fn shorten_word(word: &str) -> Cow<'_, str> {
+    const MAX_CHARS: usize = 120;
+    shorten(word, MAX_CHARS)
+}
+
+/// Shortens a whole message. Paths, and the errors of libraries, can repeat megabytes of input.
+pub(crate) fn shorten_message(message: &str) -> Cow<'_, str> {
+    /// Has room for a connection error with a reason for each server.
+    const MAX_CHARS: usize = 4000;
+    shorten(message, MAX_CHARS)
+}
+
+/// Omits the middle of a long text, because a message ends with its reason or advice.
+fn shorten(text: &str, max_chars: usize) -> Cow<'_, str> {
+    let mut characters = text.char_indices();
+    let (Some((start, _)), Some((end, _))) = (characters.nth(max_chars / 2), characters.nth_back(max_chars / 2 - 1))
+    else {
+        return text.into();
+    };
+    format!("{}… ({} bytes omitted) …{}", &text[..start], end - start, &text[end..]).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +120,12 @@ mod tests {
         for text in ["", "s", "1w", "-1s", "1 s", "0", "0ms", "1.2.3s", "99999999999999999999999h"] {
             assert!(duration(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_long_text_loses_its_middle() {
+        assert_eq!(shorten("äbcö", 4), "äbcö");
+        assert_eq!(shorten("aäöüb", 4), "aä… (2 bytes omitted) …üb");
     }
 
     #[test]

@@ -240,3 +240,23 @@ fn a_timeout_during_an_outage_names_its_cause() {
     // The disconnect does not fail the read: `zk` waits to resend it, until the timeout passes.
     outcome.fails(exit::CONNECTION, &["no reply in time (connection lost: "]);
 }
+
+#[test]
+fn a_message_shortens_the_input_that_it_quotes_and_keeps_its_reason() {
+    let (_server, zk) = in_memory();
+    let long = "ä".repeat(10_000);
+    for (line, input, reason, max_chars) in [
+        ("shell", "set /a LONG\"", "has quotes in it", 400),
+        ("multi", "set /a LONG\"", "has quotes in it", 400),
+        ("shell", "set /a b LONG", "unexpected argument", 400),
+        ("multi", "LONG", "unrecognized subcommand", 400),
+        ("rm -", "/LONG", "no such node", 4200),
+        ("--json import /a", r#"[{"path":"/","LONG":1}]"#, "expected one of", 4200),
+        ("log --time-zone LONG .", "", "expected a name", 4200),
+    ] {
+        let stderr = zk.run_with_stdin(&line.replace("LONG", &long), input.replace("LONG", &long)).stderr;
+
+        assert!(stderr.contains(reason) && stderr.contains("bytes omitted"), "{stderr}");
+        assert!(stderr.chars().count() < max_chars, "{stderr}");
+    }
+}
