@@ -8,5 +8,6 @@ mod failing_checks;
 mod fleet;
 mod page;
 mod procedures;
+mod siblings;
 mod site;
 mod wrong_order;

@@ -90,6 +90,11 @@ impl Site {
         self.write(&format!("{file}.key"), &identity.key);
     }
 
+    /// Returns the server path of the clients' chroot.
+    pub(super) fn chroot(&self) -> &str {
+        &self.tree
+    }
+
     pub(super) fn set_variable(&mut self, name: &'static str, value: &str) {
         self.variables.insert(name, value.into());
     }
@@ -117,7 +122,8 @@ impl Site {
 
     pub(super) fn run(&self, commands: &str) -> Result<String, Violation> {
         let mut shell = Zk::on(&self.address).external_command("sh");
-        let script = block_below("Check each change", "sh").to_owned() + &commands.replace(EXAMPLE_FOLDER, ".");
+        let functions = ["Nodes outside the tree", "Check each change"].map(|heading| block_below(heading, "sh"));
+        let script = functions.concat() + &commands.replace(EXAMPLE_FOLDER, ".");
         shell.args(["-uc", &script]).current_dir(&self.folder).envs(&self.variables);
         let outcome = Outcome::of(shell.output().unwrap());
         print!("{}", outcome.stderr);
