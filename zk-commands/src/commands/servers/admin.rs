@@ -39,8 +39,10 @@ const TLS_ALERT: u8 = 21;
 /// Servers answer only words that their configuration allows (4lw.commands.whitelist), by default
 /// only srvr.
 ///
-/// If TLS is configured, the word works on a TLS port and on a plain one. Write tls://HOST:PORT or
-/// tcp://HOST:PORT to allow only one of the two.
+/// If TLS is configured, the word works on a TLS port and on a plain one. It contains no secret, so
+/// zk sends plain text, and also tries TLS if no answer begins within 100 ms. The first answer
+/// wins. Write tls://HOST:PORT or tcp://HOST:PORT to allow only one of the two. Without tls://,
+/// each word for a TLS port raises the server's zk_unsuccessful_handshake and zk_auth_failed_count.
 #[derive(Args, Debug)]
 pub(crate) struct Admin {
     #[arg(value_parser = WordParser)]

@@ -80,7 +80,8 @@ pub(crate) struct Find {
     #[arg(long, value_name = "TIME", value_parser = age)]
     newer: Option<Age>,
 
-    /// The data was not set within this time. A number without a unit means seconds, not days
+    /// The data was not set within this time. A number without a unit means seconds, not days, and
+    /// causes a warning
     #[arg(long, value_name = "TIME", value_parser = age)]
     older: Option<Age>,
 
