@@ -240,25 +240,33 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
     run_all(0..sized(2, 8), &Config::default(), &sim::Load);
 }
 
-#[test]
-fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
-    let seed_that_fills_the_socket = 886..887;
-    let coverage = run_all(seed_that_fills_the_socket, &Config::default(), &sim::Load);
+/// `Load` without any lowering of the limits.
+const LOAD_WITH_DEFAULT_LIMITS: Reconfigured<sim::Load> =
+    Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
 
-    // "held throughout" counts the clients that kept their lock until the end of the run.
-    assert!(coverage.get("workload", "held throughout") > 0, "{coverage}");
+#[test]
+fn holders_whose_writes_fill_the_socket_keep_their_locks_with_the_default_limits() {
+    for seed in [189, 729, 886] {
+        let coverage = run_all(seed..seed + 1, &Config::default(), &LOAD_WITH_DEFAULT_LIMITS);
+
+        // Every run has one burst of writes, which creates the nodes.
+        assert!(coverage.get("workload", "written") > 1, "seed {seed}: {coverage}");
+        assert!(coverage.get("network", "full send buffer") > 0, "seed {seed}: {coverage}");
+        // This counts the clients that kept their lock until the end of the run.
+        assert!(coverage.get("workload", "held throughout") > 0, "seed {seed}: {coverage}");
+    }
 }
 
 #[test]
-fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
-    // Undoes any lowering of the limits, so holders must keep their locks with the defaults.
-    let defaults = Reconfigured { inner: sim::Load, configure: |builder| builder.limits(Limits::default()) };
+fn the_advised_window_saves_a_lock_that_overlapping_writers_lose_with_the_default() {
+    let seed = 2_082_000_013;
+    let failure = sim::run(seed, &Config::default(), &LOAD_WITH_DEFAULT_LIMITS).map(drop).unwrap_err();
+    assert!(failure.to_string().contains("the lock became Lost"), "{failure}");
 
-    let hardest_known_seeds = [189, 729, 886];
-    for seed in hardest_known_seeds {
-        let coverage = run_all(seed..seed + 1, &Config::default(), &defaults);
-        assert!(coverage.get("workload", "held throughout") > 0, "seed {seed}: {coverage}");
-    }
+    let coverage = run_all(seed..seed + 1, &Config::default(), &sim::Load);
+
+    assert!(coverage.get("workload", "lower limits") > 1, "{coverage}");
+    assert_eq!(coverage.get("workload", "held throughout"), coverage.get("workload", "lower limits"));
 }
 
 /// If `Load` lowered its clients' limits in most runs, it would say little about the defaults.
