@@ -213,6 +213,17 @@ fn no_error_shows_the_options_of_a_server_list() {
 }
 
 #[test]
+fn a_dry_run_omits_the_options_in_a_parent_of_the_chroot() {
+    let (_server, zk) = in_memory();
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/slips");
+    let other = Zk::on(format!("{}/app;password=hunter2;store=/etc/trust.jks", zk.servers()));
+
+    let printed = other.run_words(&["upload", "-n", "-p", folder, "/files"]).to_string();
+
+    assert!(printed.contains("+ /app;…") && !printed.contains("hunter2"), "{printed}");
+}
+
+#[test]
 #[cfg(unix)]
 fn a_command_that_keeps_running_warns_of_its_chroot_when_it_begins() {
     let (_server, zk) = in_memory();
