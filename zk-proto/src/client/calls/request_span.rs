@@ -33,6 +33,7 @@ mod off {
 
 #[cfg(feature = "tracing")]
 mod on {
+    use log::log_enabled;
     use tracing::{Level, Span, debug, debug_span, enabled, field, warn};
 
     use crate::{
@@ -89,11 +90,13 @@ mod on {
     }
 
     /// A recipe's call may warn, but its background task logs only at the debug level.
+    ///
+    /// `enabled!` asks only the subscriber, but `tracing` can also pass an event to `log`.
     fn are_recipe_failures_logged(caller: Caller) -> bool {
         if caller == Caller::Recipe {
-            enabled!(target: RECIPES, Level::WARN)
+            enabled!(target: RECIPES, Level::WARN) || log_enabled!(target: RECIPES, log::Level::Warn)
         } else {
-            enabled!(target: RECIPES, Level::DEBUG)
+            enabled!(target: RECIPES, Level::DEBUG) || log_enabled!(target: RECIPES, log::Level::Debug)
         }
     }
 
