@@ -1,9 +1,11 @@
-//! The `Json` and `Gzip` value codecs, including encodings that other programs write.
+//! The `Json`, `FromJson` and `Gzip` value codecs, including encodings that other programs write.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use zk_proto::recipes::{CodecError, Gzip, Json, Raw, Utf8, ValueCodec};
+use zk_proto::recipes::{CodecError, FromJson, Gzip, Json, Raw, SharedValue, Utf8, ValueCodec};
+
+use crate::prelude::{Error, run};
 
 type Sizes = BTreeMap<String, u32>;
 
@@ -84,4 +86,23 @@ fn gzip_refuses_plain_truncated_and_changed_data() {
     for end in 2..data.len() {
         assert_refused(codec.read(&data.slice(..end)), "damaged");
     }
+}
+
+#[test]
+fn from_json_reads_a_type_without_serialize_and_refuses_to_write_it() {
+    #[derive(Clone, Debug, PartialEq, serde::Deserialize)]
+    struct Broker {
+        port: u16,
+    }
+
+    run(async |env| {
+        let stored = r#"{"host":"b1","port":9092}"#;
+        env.client.create("/a", stored).await.unwrap();
+        let value = SharedValue::new(&env.client, "/a", FromJson::<Broker>::new()).unwrap();
+
+        assert_eq!(value.ready().await.unwrap().value(), Some(&Broker { port: 9092 }));
+        assert!(matches!(value.set(&Broker { port: 1 }).await, Err(Error::NotAValue(_))));
+        assert!(matches!(value.update(|broker| broker).await, Err(Error::NotAValue(_))));
+        assert_eq!(env.data("/a").unwrap(), stored);
+    });
 }
