@@ -14,6 +14,7 @@ mod deletions;
 mod disconnecting_reads;
 mod faults;
 mod idempotent;
+mod ids;
 #[cfg(feature = "test-hooks")]
 mod lagging_servers;
 mod late_writes;

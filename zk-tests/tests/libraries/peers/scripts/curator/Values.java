@@ -5,6 +5,8 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.recipes.atomic.AtomicValue;
+import org.apache.curator.framework.recipes.atomic.CachedAtomicInteger;
+import org.apache.curator.framework.recipes.atomic.CachedAtomicLong;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicInteger;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.shared.SharedCount;
@@ -74,6 +76,12 @@ final class Values {
                 atomicLong(worker, words).compareAndSet(Long.valueOf(words[1]), Long.valueOf(words[2])).succeeded()));
         commands.put("integer get", (worker, words) -> of(atomicInteger(worker, words).get()));
         commands.put("integer add", (worker, words) -> of(atomicInteger(worker, words).add(Integer.valueOf(words[1]))));
+
+        // Takes an id from a block of the given size.
+        commands.put("long next", (worker, words) -> of(worker.<CachedAtomicLong>one("long", words[0], () ->
+                new CachedAtomicLong(atomicLong(worker, words), Integer.parseInt(words[1]))).next()));
+        commands.put("integer next", (worker, words) -> of(worker.<CachedAtomicInteger>one("integer", words[0], () ->
+                new CachedAtomicInteger(atomicInteger(worker, words), Integer.parseInt(words[1]))).next()));
     }
 
     private static byte[] bytes(String text) {
