@@ -18,9 +18,35 @@ pub(super) struct Warnings {
     /// The last queue item whose ACL has denied access.
     last_denied_item: Option<Box<str>>,
     had_unchecked_candidate: bool,
+    /// The paths that have recently had a warning of a skipped node.
+    #[cfg(feature = "tracing")]
+    skips: std::collections::BTreeMap<Skip, crate::client::state::warning_rate::PathWarningRate>,
+}
+
+/// Why a recipe has skipped a node. Each reason has its own limit on warnings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Skip {
+    ForeignContender,
+    ForeignItem,
+    Unreadable,
+    RejectedEntry,
+    #[cfg(feature = "discovery")]
+    NotAnInstance,
 }
 
 impl Client {
+    /// Notes that a node at or below `path` was skipped. Returns whether that gets a warning.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn note_skip(&self, skip: Skip, path: &str) -> bool {
+        let (now, server_path) = (self.driver_time(), self.root().to_server(path));
+        self.session_ref.shared.lock().recipes.warnings.skips.entry(skip).or_default().admit(now, &server_path)
+    }
+
+    #[cfg(not(feature = "tracing"))]
+    pub(crate) fn note_skip(&self, _: Skip, _: &str) -> bool {
+        false
+    }
+
     /// Notes that the sequence counter of `parent` is high. Returns whether that is new.
     pub(crate) fn note_high_counter(&self, parent: &str) -> bool {
         let server_path = self.root().to_server(parent).into();

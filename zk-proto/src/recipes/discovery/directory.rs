@@ -4,6 +4,7 @@
 //! `ChildrenCache` watches these children, and this file decodes them.
 
 use std::{
+    cell::OnceCell,
     collections::BTreeMap,
     fmt,
     ops::{Bound, Deref},
@@ -14,15 +15,15 @@ use std::{
 use super::{InstanceError, ServiceInstance, down::Identity};
 use crate::{
     Zxid,
-    client::{Client, Error},
+    client::{Client, Error, for_recipes::Skip},
     recipes::{
         cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-        support::{revision::Revision, wakers::Wait},
+        support::{report::Report, revision::Revision, wakers::Wait},
     },
 };
 
 /// A local copy of a service's instances, kept up to date until the last clone is dropped. Cheap to
-/// clone.
+/// clone. Reads the same nodes as Curator's `ServiceCache`.
 #[doc(alias = "ServiceCache")]
 #[derive(Clone)]
 pub struct ServiceDirectory {
@@ -173,8 +174,22 @@ impl ServiceDirectory {
     }
 
     fn view(&self, children: ChildrenView) -> ServiceView {
-        let nodes =
-            self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::decode(name, node, known)));
+        // A node without data gets no warning, because it may just be the parent of other nodes.
+        let is_invalid = |node: &Arc<Node>| matches!(node.instance, Err(InstanceError::Json(_)));
+        let newly_invalid = OnceCell::new();
+        let nodes = self.decoded.values(&self.cache, &children, |name, node, known| {
+            let decoded = Node::decode(name, node, known);
+            if is_invalid(&decoded) && !known.is_some_and(is_invalid) {
+                newly_invalid.get_or_init(|| children.path(name));
+            }
+            Some(decoded)
+        });
+        // `values` holds a lock, so warn after it.
+        if let Some(path) = newly_invalid.get() {
+            if self.client.note_skip(Skip::NotAnInstance, self.cache.path()) {
+                Report::NotAnInstance.emit(&self.client, path);
+            }
+        }
         ServiceView { nodes, unreadable: Arc::default(), children }
     }
 }
