@@ -2,7 +2,8 @@
 //! to users.
 //!
 //! Types that are part of the session's events, such as why a link was lost, print their variants
-//! instead: those are for logs.
+//! instead: those are for logs. The losses of recipes print both: see
+//! `recipes/support/loss_debug.rs`.
 
 use core::fmt;
 
@@ -22,6 +23,7 @@ debug_as_display! {
     crate::acl::PermsError,
     crate::admin::NoAnswer,
     crate::admin::UnknownWord,
+    crate::metrics::LabelError,
     crate::path::PathError,
     crate::record::FromValueError,
     crate::request::InvalidRequest,
@@ -55,7 +57,10 @@ debug_as_display! {
 }
 
 #[cfg(feature = "storage")]
-debug_as_display!(crate::storage::StorageError);
+debug_as_display!(crate::storage::StorageError, crate::storage::StorageErrorKind);
+
+#[cfg(feature = "digest-md5")]
+debug_as_display!(crate::sasl::digest_md5::Malformed);
 
 #[cfg(feature = "tls")]
 debug_as_display!(crate::tls::TlsError);
@@ -86,6 +91,9 @@ mod tests {
         check("x".parse::<Word>());
         check(path::validate("a"));
         check(Decoder::new(bytes::Bytes::new()).int());
+        check(Err::<(), _>(crate::metrics::LabelError::DuplicateClient));
+        #[cfg(feature = "digest-md5")]
+        check(Err::<(), _>(crate::sasl::digest_md5::Malformed));
         #[cfg(feature = "client")]
         check(Err::<(), _>(crate::client::Error::Server(crate::code::ErrorCode::NoNode)));
         #[cfg(feature = "tls")]

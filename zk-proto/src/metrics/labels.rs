@@ -6,7 +6,7 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 const RESERVED: [&str; 6] = ["operation", "outcome", "code", "cause", "le", "quantile"];
 
 /// Why [`PrometheusPage::add`](super::PrometheusPage::add) refused a client's labels.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LabelError {
     /// The name does not match `[a-zA-Z_][a-zA-Z0-9_]*`.

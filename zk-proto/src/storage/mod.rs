@@ -83,7 +83,7 @@ pub struct StorageError {
 }
 
 /// The kinds of errors in a log or snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageErrorKind {
     /// The file does not begin with the magic number of its kind.

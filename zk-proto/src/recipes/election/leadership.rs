@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The state of a candidate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Leadership {
     /// The candidate is waiting in the election's queue, or is about to join it. It has not led
@@ -50,7 +50,7 @@ impl Leadership {
 }
 
 /// Why a candidate has stopped leading.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeadershipLoss {
     /// The connection is lost, or the server refuses to read the leader's node. If a server

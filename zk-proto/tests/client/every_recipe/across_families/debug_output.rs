@@ -66,3 +66,25 @@ fn locks_and_elections_print_no_data_of_their_holders() {
         assert_prints_only_path("/a/", &[&latch, &candidate, &observation]);
     });
 }
+
+/// `main` prints an error by its `Debug`.
+#[test]
+fn a_loss_prints_its_variant_and_a_sentence() {
+    let losses: [(&dyn std::error::Error, &str); 4] = [
+        (&Loss::Presumed, "Presumed: the lock, lease or claim is lost"),
+        (&LeadershipLoss::Suspended, "Suspended: no longer the leader"),
+        (&PartitionEnd::Reassigned, "Reassigned"),
+        (&PartitionEnd::Lost(Loss::Removed), "Lost(Removed)"),
+    ];
+    for (loss, start) in losses {
+        assert_eq!(format!("{loss:?}"), format!("{start}: {loss}"));
+    }
+}
+
+#[test]
+fn a_status_prints_only_the_variant_of_its_loss() {
+    assert_eq!(format!("{:?}", LockStatus::Lost(Loss::SessionOver)), "Lost(SessionOver)");
+    assert_eq!(format!("{:?}", LeadOutcome::<()>::Lost(LeadershipLoss::GivenUp)), "Lost(GivenUp)");
+    let leadership = Leadership::Lost(FencingToken(1), LeadershipLoss::Removed);
+    assert_eq!(format!("{leadership:?}"), "Lost(FencingToken(1), Removed)");
+}
