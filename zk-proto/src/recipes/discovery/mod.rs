@@ -35,8 +35,8 @@ pub use registration::ServiceRegistration;
 pub use strategy::Strategy;
 pub use uri::{UriPart, UriSpec, UriSpecError};
 
-/// Registers instances of services, and finds them. Compatible with Curator's `ServiceDiscovery`:
-/// both can be used on the same services.
+/// Registers instances of services, and finds them. Works beside Curator's `ServiceDiscovery`, if
+/// each payload has [the class](ServiceInstance::payload_of_class) that the Java callers expect.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -99,6 +99,10 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 /// `base/<service>/<id>`, followed by ten digits for [`ServiceType::DynamicSequential`], with
 /// Curator's JSON. [`service_path`](Self::service_path) sets another path for a service
 /// (CURATOR-457).
+///
+/// A registration creates a missing service node as a container, whose deletion ends a
+/// `ChildrenWatch` of kazoo for good: if kazoo watches the service, first create that node with
+/// [`ensure_path`](super::ensure_path).
 #[doc(alias = "ServiceDiscovery", alias = "ServiceRegistry")]
 #[derive(Clone, Debug)]
 pub struct Discovery {

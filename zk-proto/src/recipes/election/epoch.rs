@@ -92,6 +92,9 @@ impl Candidate {
     /// Each leader must call this before it does anything else. A term without this call gets no
     /// number, so the epochs do not show that it existed.
     ///
+    /// The call rewrites a plain counter such as `41` as `42 <fencing token>`, so do not use a node
+    /// that other programs read as a number.
+    ///
     /// `path` must not be below the election's path, where other clients may mistake the node for a
     /// participant. If the node is missing, the client creates it as a persistent node.
     ///

@@ -38,7 +38,8 @@ pub use status::{KeptState, Presence};
 const TOUCH: &str = "touch";
 
 /// Keeps a node in existence, with the right data, whenever this client has a session. A process
-/// typically uses it to register itself.
+/// typically uses it to register itself. Uses the nodes of Curator's `PersistentNode` by default,
+/// and those of its `PersistentTtlNode` with [`ttl`](Self::ttl).
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};

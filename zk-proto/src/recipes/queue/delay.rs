@@ -14,7 +14,7 @@ use super::{
 use crate::client::{Client, Error};
 
 /// A queue in which each item has a due time. An item can be taken once it is due, and the earliest
-/// item is taken first.
+/// item is taken first. Works beside Curator's `DistributedDelayQueue` if that has no lock path.
 ///
 /// ```
 /// use std::time::{Duration, SystemTime};
@@ -48,8 +48,8 @@ use crate::client::{Client, Error};
 ///
 /// # Compatibility
 ///
-/// The queue is compatible with Curator's `DistributedDelayQueue` without a lock path. Entries are
-/// named `queue-|<hexadecimal milliseconds>|<number>`, and their data is in Curator's item format.
+/// Entries are named `queue-|<hexadecimal milliseconds>|<number>`, and their data is in Curator's
+/// item format.
 #[doc(alias = "DistributedDelayQueue")]
 #[derive(Clone, Debug)]
 pub struct DelayQueue {

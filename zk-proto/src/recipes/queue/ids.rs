@@ -13,7 +13,8 @@ use crate::{
 };
 
 /// A [`WorkQueue`] in which each item has an id. An item can be removed by its id until a worker
-/// claims it.
+/// claims it. Works beside Curator's `DistributedIdQueue` only if that has a lock path, which you
+/// pass to [`claims_below`](Self::claims_below).
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -36,9 +37,8 @@ use crate::{
 ///
 /// # Compatibility
 ///
-/// The queue is compatible with Curator's `DistributedIdQueue` with a lock path. Entries are named
-/// `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/` or `|` in an id is
-/// stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
+/// Entries are named `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/`
+/// or `|` in an id is stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
 #[doc(alias = "DistributedIdQueue")]
 #[derive(Clone, Debug)]
 pub struct IdQueue(WorkQueue);

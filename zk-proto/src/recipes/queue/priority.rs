@@ -12,7 +12,9 @@ use super::{
 use crate::client::{Client, Error};
 
 /// A queue from which the item with the lowest priority number is taken first. Items of equal
-/// priority are taken in the order in which they were put.
+/// priority are taken in the order in which they were put. No other library shares the default
+/// layout: use [`PriorityLayout::Curator`] beside a `DistributedPriorityQueue` without a lock path,
+/// and [`PriorityLayout::Kazoo`] beside kazoo's `Queue`.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -37,10 +39,6 @@ use crate::client::{Client, Error};
 /// server had the more urgent one.
 ///
 /// Less urgent items can starve while producers keep putting more urgent ones.
-///
-/// # Compatibility
-///
-/// To share a queue with Curator or kazoo, choose their [`PriorityLayout`].
 #[doc(alias = "DistributedPriorityQueue")]
 #[derive(Clone, Debug)]
 pub struct PriorityQueue {

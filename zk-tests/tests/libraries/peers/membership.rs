@@ -5,7 +5,7 @@
 //! them. `service list` answers with `ID=URI=PAYLOAD` for each instance, plus `=disabled` for a
 //! disabled one. `service register` takes `BASE_PATH NAME ID HOST PORT PAYLOAD`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use zk_blocking::{
     Client, Wait,
@@ -141,6 +141,19 @@ fn curator_recreates_the_node_when_our_session_ends() {
         }
     }
     assert_eq!(client.get_data("/node").wait().unwrap().0, "theirs");
+}
+
+#[test]
+fn curator_keeps_our_node_with_a_ttl_alive() {
+    let (context, client) = context_and_client();
+    let curator = context.curator();
+    let kept = KeptNode::new(&client, "/node").unwrap().data("same").ttl(Duration::from_secs(600)).keep();
+    let created = block_on(kept.established()).unwrap().created;
+
+    assert_eq!(curator.request("ttl-node touch /node same"), "yes");
+
+    let (data, stat) = client.get_data("/node").wait().unwrap();
+    assert_eq!((&data[..], stat.czxid, stat.num_children), (&b"same"[..], created, 1));
 }
 
 fn discovery(client: &Client) -> Discovery {

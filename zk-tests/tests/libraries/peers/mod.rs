@@ -15,6 +15,7 @@
 
 mod barriers;
 mod elections;
+mod frameworks;
 mod locks;
 mod membership;
 mod queues;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use zk_blocking::{
     Client, Wait,
-    recipes::{Leased, TimeLease},
+    recipes::{Leased, MultiTimeLease, TimeLease},
 };
 
 use super::prelude::*;
@@ -77,4 +77,15 @@ fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
     let behind = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
     assert_eq!(obtain_for_an_hour(&behind), LeaseAttempt::Obtained, "the holder shortens its own lease");
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "yes");
+}
+
+#[test]
+fn both_sides_share_a_set_of_leases() {
+    let (context, client) = context_and_client();
+    let kazoo = context.kazoo();
+    let ours = MultiTimeLease::new(&client, "/leases", 2, "ours", SystemTime::now).unwrap();
+
+    assert_eq!(kazoo.request("leases obtain /leases 2 first 3600"), "yes");
+    assert_eq!(block_on(ours.try_obtain(HOUR)).unwrap().map(|(number, _)| number), Some(1));
+    assert_eq!(kazoo.request("leases obtain /leases 2 third 3600"), "no");
 }

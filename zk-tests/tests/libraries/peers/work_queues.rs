@@ -203,3 +203,23 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_claimed() {
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
     assert!(block_on(queue.is_empty()).unwrap());
 }
+
+#[test]
+fn our_client_and_curator_share_priorities_and_claims() {
+    let (context, client) = context_and_client();
+    let producer = context.curator();
+    let consumer = context.curator();
+    let queue = WorkQueue::new(&client, "/queue").unwrap().layout(WorkLayout::CuratorPriority);
+    let queue = queue.claims_below("/claims").unwrap();
+    producer.request("priority open /queue /claims");
+    assert_eq!(block_on(queue.put_with_priority(5, b"later")).unwrap(), Put::Done);
+    producer.request("priority put /queue urgent -1");
+
+    let urgent = block_on(queue.take()).unwrap();
+    consumer.request("priority consume /queue /claims");
+
+    assert_eq!(item_text(&urgent), "urgent");
+    assert_eq!(consumer.request("priority next /queue"), "later");
+    assert!(block_on(queue.try_take()).unwrap().is_none());
+    consumer.request("priority done /queue");
+}

@@ -1,8 +1,10 @@
 import java.util.Collection;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
+import org.apache.curator.framework.recipes.locks.InterProcessMultiLock;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreMutex;
@@ -36,6 +38,16 @@ final class Locks {
         });
         commands.put("node revoke", (worker, words) -> {
             Revoker.attemptRevoke(worker.client, words[0]);
+            return "";
+        });
+
+        commands.put("multi acquire", (worker, words) -> {
+            worker.<InterProcessMultiLock>one("multi", words[0], () ->
+                    new InterProcessMultiLock(worker.client, List.of(words))).acquire();
+            return "held";
+        });
+        commands.put("multi release", (worker, words) -> {
+            worker.<InterProcessMultiLock>forget("multi", words[0]).release();
             return "";
         });
 

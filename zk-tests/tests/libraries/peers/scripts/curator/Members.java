@@ -1,10 +1,13 @@
 import java.nio.charset.StandardCharsets;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 import org.apache.curator.framework.recipes.nodes.GroupMember;
 import org.apache.curator.framework.recipes.nodes.PersistentNode;
+import org.apache.curator.framework.recipes.nodes.PersistentTtlNode;
 import org.apache.curator.x.discovery.ServiceDiscovery;
 import org.apache.curator.x.discovery.ServiceDiscoveryBuilder;
 import org.apache.curator.x.discovery.ServiceInstance;
@@ -13,7 +16,7 @@ import org.apache.curator.x.discovery.UriSpec;
 import org.apache.curator.x.discovery.details.JsonInstanceSerializer;
 import org.apache.zookeeper.CreateMode;
 
-/** Groups, nodes that are kept, and services, whose payload is text. */
+/** Groups, nodes that are kept, and services. Payloads are text, except in {@code service typed}. */
 final class Members {
     private Members() {}
 
@@ -54,6 +57,23 @@ final class Members {
             return "";
         });
 
+        // Keeps a node only until it has been touched. The TTL is a minute, and a touch is due every 100 ms.
+        commands.put("ttl-node touch", (worker, words) -> {
+            ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
+            byte[] data = words[1].getBytes(StandardCharsets.UTF_8);
+            String child = PersistentTtlNode.DEFAULT_CHILD_NODE_NAME;
+            int version = worker.client.checkExists().forPath(words[0] + "/" + child).getVersion();
+            try (PersistentTtlNode node = new PersistentTtlNode(worker.client, timer, words[0], 60_000, data, child, 600)) {
+                node.start();
+                while (worker.client.checkExists().forPath(words[0] + "/" + child).getVersion() == version) {
+                    Thread.sleep(1);
+                }
+                return Locks.said(node.waitForInitialCreate(20, TimeUnit.SECONDS));
+            } finally {
+                timer.shutdown();
+            }
+        });
+
         commands.put("service register", (worker, words) -> {
             discovery(worker, words[0]).registerService(instance(words));
             return "";
@@ -68,6 +88,15 @@ final class Members {
         });
         commands.put("service list", (worker, words) -> discovery(worker, words[0]).queryForInstances(words[1]).stream()
                 .map(Members::described).sorted().collect(Collectors.joining(" ")));
+        commands.put("service typed", (worker, words) -> {
+            try (ServiceDiscovery<?> discovery = ServiceDiscoveryBuilder.builder(Class.forName(words[2]))
+                    .client(worker.client).basePath(words[0]).build()) {
+                discovery.start();
+                return discovery.queryForInstances(words[1]).stream()
+                        .map(one -> one.getAddress() + ":" + one.getPort() + "," + one.buildUriSpec() + "," + one.getPayload())
+                        .sorted().collect(Collectors.joining(" "));
+            }
+        });
         commands.put("service names", (worker, words) ->
                 discovery(worker, words[0]).queryForNames().stream().sorted().collect(Collectors.joining(" ")));
         commands.put("service close", (worker, words) -> {

@@ -244,3 +244,8 @@ def shallow_members(worker, path):
 def lease_obtain(worker, path, identifier, seconds):
     duration = datetime.timedelta(seconds=int(seconds))
     return said(worker.client.NonBlockingLease(path, duration, identifier))
+
+
+def leases_obtain(worker, path, count, identifier, seconds):
+    duration = datetime.timedelta(seconds=int(seconds))
+    return said(worker.client.MultiNonBlockingLease(int(count), path, duration, identifier))
