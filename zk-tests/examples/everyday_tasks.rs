@@ -19,7 +19,7 @@ use zk_blocking::{
 };
 use zk_testing::TestServer;
 
-/// The longest wait for any step. A step takes about a second; the rest is for a loaded machine.
+/// The longest wait for any step. A step takes a few seconds; the rest is for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a restarting server refuses connections.
@@ -29,7 +29,7 @@ const DOWNTIME: Duration = Duration::from_millis(300);
 type Check = fn(&TestServer);
 
 fn main() {
-    let checks: [(&str, Check); 7] = [
+    let checks: [(&str, Check); 9] = [
         ("live_config", live_config),
         ("peers", peers),
         ("create_or_update", create_or_update),
@@ -37,6 +37,8 @@ fn main() {
         ("leader", leader),
         ("children", children),
         ("locked_update", locked_update),
+        ("brokers", brokers),
+        ("once_per_period", once_per_period),
     ];
     thread::scope(|scope| {
         let running = checks.map(|(name, check)| (name, scope.spawn(move || check(&TestServer::start().unwrap()))));
@@ -63,14 +65,14 @@ fn peers(server: &TestServer) {
     let anna = Program::start(server, "peers", &["anna", "a:80"]);
     anna.wait_for_line(r#"[("anna", b"a:80")]"#);
 
-    for (id, fault) in ["bert", "cleo"].into_iter().zip(Fault::ALL) {
+    for ((id, signal), fault) in [("bert", "INT"), ("cleo", "TERM")].into_iter().zip(Fault::ALL) {
         fault.inject(server);
         let newcomer = Program::start(server, "peers", &[id, "b:80"]);
         let both = format!(r#"[("anna", b"a:80"), ("{id}", b"b:80")]"#);
         anna.wait_for_line(&both);
         newcomer.wait_for_line(&both);
 
-        newcomer.stop();
+        newcomer.stop(signal);
         assert_eq!(server.children("/search/peers").unwrap(), ["anna"]);
         anna.wait_for_line(r#"[("anna", b"a:80")]"#);
     }
@@ -142,9 +144,11 @@ fn leader(server: &TestServer) {
     wait_until("both are candidates again", || candidates() == 2);
     first.assert_no_new_line();
 
-    second.stop();
+    second.stop("TERM");
     assert_eq!(candidates(), 1, "the next leader need not wait for an expiry");
     first.wait_for_line("working");
+    first.stop("INT");
+    assert_eq!(candidates(), 0);
 }
 
 fn children(server: &TestServer) {
@@ -158,6 +162,9 @@ fn children(server: &TestServer) {
     Fault::Expiry.inject(server);
     write(server, "/jobs/b", "2");
     program.wait_for_line(r#"[("a", b"1"), ("b", b"2")]"#);
+
+    create_unreadable(server, "/jobs/c");
+    Program::start(server, "children", &["/jobs"]).wait_for_line("cannot read /jobs/c");
 }
 
 fn locked_update(server: &TestServer) {
@@ -184,9 +191,54 @@ fn locked_update(server: &TestServer) {
         }
     }
 
-    programs.into_iter().for_each(Program::stop);
+    for (program, signal) in programs.into_iter().zip(["INT", "TERM"]) {
+        program.stop(signal);
+    }
     for path in paths {
         assert_eq!(read(server, path), writes().to_string().as_bytes(), "each write adds 1 to {path}");
+    }
+}
+
+fn brokers(server: &TestServer) {
+    let start = || Program::start(server, "brokers", &[]);
+    start().wait_for_line(r#"Error: getData "/brokers/ids": no such node"#);
+    write(server, "/brokers/ids/1", r#"{"host":"b1","port":9092,"version":5}"#);
+    write(server, "/brokers/ids/2", r#"{"host":null,"port":-1}"#);
+    create_unreadable(server, "/brokers/ids/3");
+    write(server, "/brokers/topics", "none");
+    let lists = || server.requests().get(&OpCode::GetChildren).copied();
+
+    for fault in Fault::ALL {
+        let before = lists();
+        server.swallow_reply(OpCode::GetChildren);
+        let mut program = start();
+        wait_until("the brokers are listed", || lists() > before);
+        fault.inject(server);
+
+        program.wait_for_line("broker 1 is at b1:9092");
+        program.wait_for_line("cannot decode broker 2");
+        program.wait_for_line("cannot read /brokers/ids/3");
+        program.wait_for_line("/brokers/ids/2 = ");
+        program.wait_for_line("cannot read /brokers/ids/3");
+        program.wait_for_line(r#"/brokers/topics = b"none""#);
+        assert!(program.wait_for_exit().success());
+    }
+}
+
+fn once_per_period(server: &TestServer) {
+    for (signal, fault) in ["INT", "TERM"].into_iter().zip(Fault::ALL) {
+        write(server, "/search/report", "10 begun by 7");
+        let program = Program::start(server, "once_per_period", &[]);
+        program.wait_for_line("left unfinished: 10");
+        let record = || server.get("/search/report").unwrap().1.version;
+        wait_until("the period is recorded", || !read(server, "/search/report").starts_with(b"10 "));
+        let begun = record();
+        fault.inject(server);
+
+        program.wait_for_line("finished");
+        wait_until("the end is recorded", || record() > begun);
+        program.stop(signal);
+        assert!(server.sessions().is_empty(), "the program closes its session");
     }
 }
 
@@ -216,19 +268,23 @@ impl Fault {
 struct Program {
     name: &'static str,
     process: Child,
-    /// The lines of its standard output and standard error.
+    /// The lines of its standard output and standard error, without the client's log.
     lines: mpsc::Receiver<String>,
 }
 
 impl Program {
+    /// Starts the program, and waits until its subscriber has logged the connection.
     fn start(server: &TestServer, name: &'static str, args: &[&str]) -> Self {
         let mut command = Command::new(env::current_exe().unwrap().with_file_name(name));
         command.args(args).env("ZK_SERVERS", server.connect_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().expect("`.ci/examples` has built the program");
         let (sender, lines) = mpsc::channel();
-        forward_lines(BufReader::new(process.stdout.take().unwrap()), sender.clone());
-        forward_lines(BufReader::new(process.stderr.take().unwrap()), sender);
-        Self { name, process, lines }
+        let (log_sender, log) = mpsc::channel();
+        forward_lines(BufReader::new(process.stdout.take().unwrap()), sender.clone(), log_sender.clone());
+        forward_lines(BufReader::new(process.stderr.take().unwrap()), sender, log_sender);
+        let program = Self { name, process, lines };
+        assert!(log.recv_timeout(TIMEOUT).is_ok(), "{name} logs nothing");
+        program
     }
 
     /// Skips lines until one begins with `start`.
@@ -266,10 +322,10 @@ impl Program {
         self.process.wait().unwrap()
     }
 
-    /// Sends the signal of Ctrl-C, and asserts that the program exits with success.
+    /// Sends a signal, and asserts that the program exits with success.
     #[track_caller]
-    fn stop(mut self) {
-        let command = format!("kill -INT {}", self.process.id());
+    fn stop(mut self, signal: &str) {
+        let command = format!("kill -{signal} {}", self.process.id());
         assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success());
         assert!(self.wait_for_exit().success(), "{} was to exit with success", self.name);
     }
@@ -282,8 +338,14 @@ impl Drop for Program {
     }
 }
 
-fn forward_lines(output: impl BufRead + Send + 'static, lines: mpsc::Sender<String>) {
-    thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
+fn forward_lines(output: impl BufRead + Send + 'static, lines: mpsc::Sender<String>, log: mpsc::Sender<String>) {
+    thread::spawn(move || {
+        for line in output.lines().map_while(Result::ok) {
+            let is_log = line.contains(" INFO") || line.contains(" WARN");
+            let sender = if is_log { &log } else { &lines };
+            _ = sender.send(line);
+        }
+    });
 }
 
 #[track_caller]
@@ -299,6 +361,12 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 fn write(server: &TestServer, path: &str, text: &str) {
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     update(&client, path, |_| Change::set(text.to_owned())).wait().unwrap().into_result().unwrap();
+    client.close().wait();
+}
+
+fn create_unreadable(server: &TestServer, path: &str) {
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    client.create(path, b"{}").acl(&["world:anyone:w".parse().unwrap()]).wait().unwrap();
     client.close().wait();
 }
 

@@ -12,12 +12,14 @@ pub(crate) async fn follow(client: &Client, path: &str) -> Result<(), zk_tokio::
     loop {
         let children: Vec<_> = view.iter().map(|(name, child)| (name, &child.data)).collect();
         println!("{children:?}");
+        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = cache.changed(&view).await?;
     }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let path = env::args().nth(1).ok_or("usage: children PATH")?;
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;

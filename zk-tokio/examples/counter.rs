@@ -19,6 +19,7 @@ pub(crate) async fn count(client: &Client) -> Result<i64, Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::builder(&servers)?.request_timeout(TIMEOUT).connect().await?;
     let result = count(&client).await;

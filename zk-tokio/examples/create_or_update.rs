@@ -21,6 +21,7 @@ pub(crate) async fn store(client: &Client, path: &str, text: &str) -> Result<(),
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let args: Vec<String> = env::args().collect();
     let [_, path, text] = &args[..] else { return Err("usage: create_or_update PATH TEXT".into()) };
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());

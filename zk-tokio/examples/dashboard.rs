@@ -46,6 +46,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     while peak_members < NAMES.len() || !view.is_empty() {
         peak_members = peak_members.max(view.len());
         screen.draw(&view)?;
+        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = members.changed(&view).await?;
     }
     screen.draw(&view)?;

@@ -38,6 +38,7 @@ pub(crate) async fn follow(client: &Client, to: Sender<Settings>) -> Result<(), 
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
     let (sender, mut settings) = watch::channel(Settings::default());

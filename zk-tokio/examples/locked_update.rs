@@ -9,8 +9,12 @@ use zk_tokio::{Client, path};
 
 pub(crate) async fn add_one(lock: &Lock, quotas: &ChildrenCache) -> Result<(), Box<dyn Error>> {
     let guard = lock.acquire().await?;
+    let view = quotas.caught_up().await?;
+    if let Some((path, error)) = view.errors().next() {
+        return Err(format!("cannot read {path}: {error}").into());
+    }
     let mut writes = Vec::new();
-    for (name, quota) in quotas.caught_up().await?.iter() {
+    for (name, quota) in view.iter() {
         let amount: u64 = std::str::from_utf8(&quota.data)?.parse()?;
         writes.push((path::join(quotas.path(), name), (amount + 1).to_string()));
     }
@@ -39,10 +43,16 @@ pub(crate) async fn run(client: &Client) -> Result<(), zk_tokio::Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
+    #[cfg(unix)]
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
     let result = tokio::select! {
         failed = run(&client) => failed,
+        _ = terminate.recv() => Ok(()),
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     client.close().await;

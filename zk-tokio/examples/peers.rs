@@ -17,18 +17,25 @@ pub(crate) async fn run(client: &Client, id: &str, address: &str) -> Result<(), 
     loop {
         let peers: Vec<_> = view.iter().map(|peer| (&peer.id, &peer.payload)).collect();
         println!("{peers:?}");
+        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = members.changed(&view).await?;
     }
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let args: Vec<String> = env::args().collect();
     let [_, id, address] = &args[..] else { return Err("usage: peers ID ADDRESS".into()) };
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
+    #[cfg(unix)]
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
     let result = tokio::select! {
         failed = run(&client, id, address) => failed,
+        _ = terminate.recv() => Ok(()),
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     // Without this, the process stays listed until its session expires.

@@ -29,7 +29,10 @@ pub(crate) async fn find(client: &Client) -> Result<ServiceProvider, Box<dyn Err
     let directory = Discovery::new(client, "/services")?.directory("search")?;
     // The limit keeps errors with a common cause from sending all requests to a few instances.
     let provider = directory.provider(Strategy::RoundRobin).max_hidden_percent(50);
-    client.timeout(TIMEOUT, provider.synced()).await??;
+    let view = client.timeout(TIMEOUT, provider.synced()).await??;
+    for (path, error) in view.unreadable() {
+        eprintln!("skipping {path}: {error}");
+    }
     Ok(provider)
 }
 

@@ -37,6 +37,9 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
         let changes: Vec<_> =
             differences(&wanted, &present).take(BATCH).map(|change| target.multi().op(change).send()).collect();
         if changes.is_empty() {
+            for (path, error) in wanted.errors().iter().chain(present.errors()) {
+                eprintln!("cannot read {path}, so the trees may differ: {error}");
+            }
             tokio::select! {
                 changed = original.changed(&wanted) => wanted = changed?,
                 changed = copy.changed(&present) => present = changed?,

@@ -4,10 +4,13 @@
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;
+mod periodic_job;
 
 // Cargo cannot link a test against examples, so this includes their source.
 #[path = "../../../examples"]
 mod examples {
+    #[cfg(feature = "json")]
+    pub(super) mod brokers;
     pub(super) mod children;
     pub(super) mod counter;
     pub(super) mod create_or_update;
@@ -22,6 +25,7 @@ mod examples {
     pub(super) mod locked_update;
     #[cfg(feature = "json")]
     pub(super) mod metadata_store;
+    pub(super) mod once_per_period;
     pub(super) mod peers;
     pub(super) mod quickstart;
     #[cfg(feature = "discovery")]

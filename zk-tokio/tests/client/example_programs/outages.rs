@@ -308,6 +308,21 @@ async fn create_or_update_returns_in_time() {
     .await;
 }
 
+#[cfg(feature = "json")]
+#[tokio::test(start_paused = true)]
+async fn brokers_returns_in_time() {
+    assert_returns_despite_outage(Some(brokers::TIMEOUT), async |client| {
+        brokers::list(client, "/app/hosts").await?;
+        brokers::dump(client, "/app").await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn once_per_period_outlasts_an_outage_and_stops() {
+    assert_survives_outage(async |client| Ok(once_per_period::run(client).await?)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn children_outlasts_an_outage_and_stops() {
     assert_survives_outage(async |client| Ok(children::follow(client, "/app/hosts").await?)).await;

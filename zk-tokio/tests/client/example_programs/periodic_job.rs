@@ -1,0 +1,116 @@
+//! The example `once_per_period`, with periods that the test chooses.
+
+use std::cell::RefCell;
+
+use zk_testing::tokio::Cluster;
+use zk_tokio::Client;
+
+use super::examples::once_per_period::run_if_due;
+use crate::support::cluster::{TestResult, cluster_and_client, explore_with_budget, node_text, sleep_secs};
+use Event::{Finished, Reported, Started};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Event {
+    Started(u64),
+    Finished(u64),
+    Reported(u64),
+}
+
+/// What all hosts have done.
+#[derive(Default)]
+struct History(RefCell<Vec<Event>>);
+
+impl History {
+    /// Makes one attempt of a host, with a job of 3 s.
+    async fn attempt(&self, client: &Client, period: u64) -> TestResult<u64> {
+        let record = |event| self.0.borrow_mut().push(event);
+        let job = async |period| {
+            record(Started(period));
+            sleep_secs(3).await;
+            record(Finished(period));
+            Ok(())
+        };
+        run_if_due(client, || period, job, |period| record(Reported(period))).await
+    }
+
+    fn count(&self, event: Event) -> usize {
+        self.0.borrow().iter().filter(|other| **other == event).count()
+    }
+}
+
+#[test]
+fn no_period_runs_twice_and_each_is_finished_or_reported() {
+    explore_with_budget(200, async |cluster: Cluster| -> TestResult {
+        let history = History::default();
+        let host = async || -> TestResult {
+            let client = cluster.connect().await?;
+            for period in 1..=2 {
+                while history.attempt(&client, period).await.is_err() {
+                    sleep_secs(1).await;
+                }
+            }
+            Ok(())
+        };
+
+        tokio::try_join!(host(), host())?;
+        history.attempt(&cluster.reliable().connect().await?, 3).await?;
+
+        for period in 1..=3 {
+            assert!(history.count(Started(period)) <= 1, "{:?}", history.0);
+            assert!(history.count(Finished(period)) + history.count(Reported(period)) > 0, "{:?}", history.0);
+        }
+        Ok(())
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_finishes_through_a_restart_of_four_seconds() -> TestResult {
+    let (cluster, first) = cluster_and_client().await;
+    let second = cluster.connect().await?;
+    let history = History::default();
+    let restart = async {
+        sleep_secs(1).await;
+        cluster.refuse_connections(true);
+        cluster.restart();
+        sleep_secs(4).await;
+        cluster.refuse_connections(false);
+        Ok(())
+    };
+
+    tokio::try_join!(history.attempt(&first, 1), history.attempt(&second, 1), restart)?;
+
+    assert_eq!(history.0.take(), [Started(1), Finished(1)]);
+    assert_eq!(node_text(&cluster, "/search/report").as_deref(), Some("1 done"));
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_period_of_a_stopped_host_is_reported_and_not_repeated() -> TestResult {
+    let (cluster, stopped) = cluster_and_client().await;
+    let other = cluster.connect().await?;
+    let history = History::default();
+    tokio::select! {
+        result = history.attempt(&stopped, 1) => panic!("the job ended early: {result:?}"),
+        () = sleep_secs(1) => {}
+    }
+
+    // The clock goes back once.
+    for period in [1, 2, 1, 3] {
+        history.attempt(&other, period).await?;
+    }
+
+    assert_eq!(history.0.take(), [Started(1), Reported(1), Started(2), Finished(2), Started(3), Finished(3)]);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_hangs_is_cancelled_and_reported() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
+    let history = History::default();
+
+    assert!(run_if_due(&client, || 1, async |_| std::future::pending().await, |_| {}).await.is_err());
+    history.attempt(&client, 2).await?;
+
+    assert_eq!(history.0.take(), [Reported(1), Started(2), Finished(2)]);
+    Ok(())
+}
