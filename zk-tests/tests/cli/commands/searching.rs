@@ -9,8 +9,7 @@ fn nodes_are_found_by_name_size_and_kind() {
             "create /t",
             "create /t/a.conf host=db1",
             "create /t/b.conf host=db2",
-            // Any file of more than 1 KiB would do.
-            "create /t/big -f /etc/services",
+            &format!("create /t/big {}", "x".repeat(2_000)),
             "create /t/mine x --acl world:anyone:ra",
             "create /t/sub",
             "create /t/sub/c.conf host=db1",
