@@ -1,7 +1,7 @@
 //! `quorum_sync` is a transaction for the server, and a `sync` for the session and for injected
 //! faults. The simulator tests what it guarantees on a lagging leader.
 
-use std::time::Duration;
+use std::{fmt::Debug, time::Duration};
 
 use tokio::time::sleep;
 use zk_proto::{
@@ -18,7 +18,7 @@ async fn server_and_client() -> (Cluster, Client) {
     (server, client)
 }
 
-async fn transactions_of<T>(server: &Cluster, call: impl IntoFuture<Output = Result<T, Error>>) -> i64 {
+async fn transactions_of<T, E: Debug>(server: &Cluster, call: impl IntoFuture<Output = Result<T, E>>) -> i64 {
     let before = server.zxid();
     call.await.unwrap();
     server.zxid().0 - before.0
