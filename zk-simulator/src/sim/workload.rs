@@ -123,6 +123,7 @@ pub(crate) enum LateWrites {
 pub(crate) struct RunState {
     pub(crate) phase: Cell<Phase>,
     pub(crate) server_version: Version,
+    pub(crate) has_lagging_leader: bool,
     pub(crate) late_writes: Cell<LateWrites>,
     /// Whether the workload keeps the clients' server list, timeouts and back-off unchanged. Only
     /// then can a check know how soon they must reconnect.
@@ -132,8 +133,8 @@ pub(crate) struct RunState {
 }
 
 impl RunState {
-    pub(crate) fn new(server_version: Version) -> Self {
-        Self { server_version, ..Self::default() }
+    pub(crate) fn new(server_version: Version, has_lagging_leader: bool) -> Self {
+        Self { server_version, has_lagging_leader, ..Self::default() }
     }
 
     pub(crate) fn enter(&self, phase: Phase) {

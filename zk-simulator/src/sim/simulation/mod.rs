@@ -94,7 +94,8 @@ impl Simulation {
             options.server.version = Version::V3_4;
         }
         let server_version = options.server.version;
-        options.has_lagging_leader = servers > 1 && server_version >= Version::V3_8 && seed % 2 == 0;
+        let has_lagging_leader = servers > 1 && server_version >= Version::V3_8 && seed % 2 == 0;
+        options.has_lagging_leader = has_lagging_leader;
         // Servers send a zxid with each watch event only since 3.9.
         let events_have_zxid = server_version >= Version::V3_9;
         let ensemble = Ensemble::new(options, rng.number());
@@ -121,7 +122,7 @@ impl Simulation {
             application: workload.begin(rng.fork()),
             rng,
             refusals,
-            run_state: Rc::new(RunState::new(server_version)),
+            run_state: Rc::new(RunState::new(server_version, has_lagging_leader)),
             running: BTreeMap::new(),
             next_process: 1,
             concurrent_clients: clients,

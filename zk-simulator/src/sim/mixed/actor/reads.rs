@@ -81,11 +81,16 @@ impl Actor {
         }
     }
 
-    /// Checks that a read after a quorum sync sees everything that was committed before.
+    /// Checks that a read after a sync sees everything that was committed before the sync. If the
+    /// leader can lag, that takes a quorum sync.
     pub(super) async fn read_after_sync(&self, path: &str) {
         let committed = self.process.oracle(|oracle| oracle.last());
         let session = self.client.session();
-        let sync = self.client.quorum_sync().send();
+        let sync = if self.process.run_state.has_lagging_leader {
+            self.client.quorum_sync().send()
+        } else {
+            self.client.sync(path).send()
+        };
         let read = self.client.exists(path).send();
         match self.track_pending("sync and read", async { (sync.await, read.await) }).await {
             // A sync orders only the later requests of its own session.
