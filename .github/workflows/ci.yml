@@ -42,6 +42,8 @@ jobs:
         uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny
+      # Some tests of zk need user namespaces, which Ubuntu restricts.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Builds with all features need the Kerberos headers.
       - run: .ci/install kerberos
       - run: .ci/run --strict ${{ matrix.stages }}
