@@ -202,8 +202,8 @@ fn locked_update(server: &TestServer) {
 fn brokers(server: &TestServer) {
     let start = || Program::start(server, "brokers", &[]);
     start().wait_for_line(r#"Error: getData "/brokers/ids": no such node"#);
-    write(server, "/brokers/ids/1", r#"{"host":"b1","port":9092,"version":5}"#);
-    write(server, "/brokers/ids/2", r#"{"host":null,"port":-1}"#);
+    write(server, "/brokers/ids/1", r#"{"endpoints":["SSL://b1:9093"],"host":null,"port":-1,"version":5}"#);
+    write(server, "/brokers/ids/2", r#"{"endpoints":7}"#);
     create_unreadable(server, "/brokers/ids/3");
     write(server, "/brokers/topics", "none");
     let lists = || server.requests().get(&OpCode::GetChildren).copied();
@@ -215,7 +215,7 @@ fn brokers(server: &TestServer) {
         wait_until("the brokers are listed", || lists() > before);
         fault.inject(server);
 
-        program.wait_for_line("broker 1 is at b1:9092");
+        program.wait_for_line(r#"broker 1 is at ["SSL://b1:9093"]"#);
         program.wait_for_line("cannot decode broker 2");
         program.wait_for_line("cannot read /brokers/ids/3");
         program.wait_for_line("/brokers/ids/2 = ");

@@ -12,8 +12,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(serde::Deserialize)]
 struct Broker {
-    host: String,
-    port: u16,
+    endpoints: Vec<String>,
 }
 
 pub(crate) async fn list(client: &Client, path: &str) -> Result<(), Box<dyn Error>> {
@@ -21,8 +20,8 @@ pub(crate) async fn list(client: &Client, path: &str) -> Result<(), Box<dyn Erro
     client.get_data(path).detailed().await?;
     let brokers = SharedMap::new(client, path, FromJson::<Broker>::new())?;
     let view = client.timeout(TIMEOUT, brokers.ready()).await??;
-    for (id, Broker { host, port }) in view.iter() {
-        println!("broker {id} is at {host}:{port}");
+    for (id, Broker { endpoints }) in view.iter() {
+        println!("broker {id} is at {endpoints:?}");
     }
     // `iter` has left these out.
     for (id, error) in view.rejected() {
