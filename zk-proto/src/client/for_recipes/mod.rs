@@ -36,5 +36,5 @@ pub(crate) use node_ledger::{NodeLedger, NodeReservation, Ownership, Place, Sear
 pub(super) use recipe_state::RecipeState;
 pub(crate) use refusals::UndeletedNode;
 pub(crate) use validity::Validity;
-pub(crate) use warnings::Skip;
+pub(crate) use warnings::{Skip, SkipRate};
 pub(crate) use window_share::WindowShare;

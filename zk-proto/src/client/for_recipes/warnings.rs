@@ -1,8 +1,8 @@
 //! What a client's recipes have warned of, so that they do not repeat a warning.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::client::Client;
+use crate::{Instant, client::Client};
 
 /// A program may use a new queue for each job. Forgetting a path only repeats its check.
 const MAX_CHECKED_DEAD_LETTERS: usize = 1_024;
@@ -18,9 +18,24 @@ pub(super) struct Warnings {
     /// The last queue item whose ACL has denied access.
     last_denied_item: Option<Box<str>>,
     had_unchecked_candidate: bool,
-    /// The paths that have recently had a warning of a skipped node.
+    skips: BTreeMap<Skip, SkipRate>,
+}
+
+/// Limits the warnings of skipped nodes.
+#[derive(Debug, Default)]
+pub(crate) struct SkipRate(#[cfg(feature = "tracing")] crate::client::state::warning_rate::PathWarningRate);
+
+impl SkipRate {
+    /// Returns whether a skip at `path` gets a warning.
     #[cfg(feature = "tracing")]
-    skips: std::collections::BTreeMap<Skip, crate::client::state::warning_rate::PathWarningRate>,
+    pub(crate) fn admit(&mut self, now: Instant, path: &str) -> bool {
+        self.0.admit(now, path)
+    }
+
+    #[cfg(not(feature = "tracing"))]
+    pub(crate) fn admit(&mut self, _: Instant, _: &str) -> bool {
+        false
+    }
 }
 
 /// Why a recipe has skipped a node. Each reason has its own limit on warnings.
@@ -29,22 +44,15 @@ pub(crate) enum Skip {
     ForeignContender,
     ForeignItem,
     Unreadable,
-    RejectedEntry,
     #[cfg(feature = "discovery")]
     NotAnInstance,
 }
 
 impl Client {
     /// Notes that a node at or below `path` was skipped. Returns whether that gets a warning.
-    #[cfg(feature = "tracing")]
     pub(crate) fn note_skip(&self, skip: Skip, path: &str) -> bool {
         let (now, server_path) = (self.driver_time(), self.root().to_server(path));
         self.session_ref.shared.lock().recipes.warnings.skips.entry(skip).or_default().admit(now, &server_path)
-    }
-
-    #[cfg(not(feature = "tracing"))]
-    pub(crate) fn note_skip(&self, _: Skip, _: &str) -> bool {
-        false
     }
 
     /// Notes that the sequence counter of `parent` is high. Returns whether that is new.

@@ -65,7 +65,7 @@ fn views_do_not_warn_of_an_outage() {
 }
 
 #[test]
-fn a_map_warns_of_five_rejected_entries_a_minute() {
+fn each_map_warns_of_five_rejected_entries_a_minute() {
     record_recipes(async |env, recorder| {
         for number in 0..20 {
             env.client.create(&format!("/a/{number}"), DATA).parents().await.unwrap();
@@ -75,6 +75,10 @@ fn a_map_warns_of_five_rejected_entries_a_minute() {
 
         assert_eq!(view.rejected().count(), 20);
         assert_eq!(recorder.take_matching("value rejected").len(), 5);
+
+        env.client.create("/b/entry", DATA).parents().await.unwrap();
+        SharedMap::new(&env.client, "/b", FromJson::<u32>::new()).unwrap().ready().await.unwrap();
+        assert_eq!(recorder.take_matching("value rejected").len(), 1);
     });
 }
 
