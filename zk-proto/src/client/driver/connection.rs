@@ -16,6 +16,7 @@ use super::{
     addresses::{DialOrder, SilentAddresses},
     dial::{DialError, Dialled},
     read_buffer::ReadBufferSizer,
+    read_pause::FULL_READ_BYTES,
 };
 use crate::{Instant, LinkId, Machine, Server, Transmit, client::Io};
 
@@ -63,6 +64,7 @@ pub(super) struct Open<S> {
     has_answered: bool,
     input: BytesMut,
     sizer: ReadBufferSizer,
+    pub(super) reading: Reading,
     /// The machine has stopped accepting input, so `input` may hold complete frames. They are
     /// passed to it before the next read.
     is_input_paused: bool,
@@ -72,6 +74,15 @@ pub(super) struct Open<S> {
     has_yielded: bool,
     /// The unwritten rest of a transmit. Boxed, because it is rare.
     unwritten: Option<Box<Transmit>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    Active,
+    /// The last turn has emptied the stream, which held less than `FULL_READ_BYTES`.
+    Trickling,
+    /// The loop lets replies accumulate in the stream. See `read_pause.rs`.
+    Paused,
 }
 
 pub(super) enum DialOutcome<S> {
@@ -136,6 +147,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
                 }
                 true
             }
+            Stage::Open(Open { reading: Reading::Paused, .. }) => false,
             Stage::Open(open) => {
                 let received = open.receive(self.id, machine, io, cx, now);
                 // Do this even if the read ended with an error: a server closes the connection
@@ -164,6 +176,10 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         match open.send(self.id, machine, io, cx, now) {
             Ok(needs_another_turn) => needs_another_turn,
             Err(error) => {
+                // Otherwise, writes that were answered during the pause would count as lost.
+                if open.reading == Reading::Paused {
+                    _ = open.receive(self.id, machine, io, cx, now);
+                }
                 self.fail(machine, &error, now);
                 true
             }
@@ -219,6 +235,7 @@ impl<S> Open<S> {
             has_answered: false,
             input: BytesMut::new(),
             sizer: ReadBufferSizer::default(),
+            reading: Reading::Active,
             is_input_paused: false,
             had_large_read: false,
             has_yielded: false,
@@ -240,6 +257,8 @@ impl<S> Open<S> {
         M: Machine,
         I: Io<Stream = S>,
     {
+        self.reading = Reading::Active;
+        let mut bytes_read = 0;
         for _ in 0..MAX_READS_PER_TURN {
             if !machine.wants_input() {
                 self.is_input_paused = true;
@@ -254,11 +273,15 @@ impl<S> Open<S> {
             match io.poll_read(&mut self.stream, cx, &mut self.input) {
                 Poll::Pending => {
                     self.sizer.free_if_idle(&mut self.input);
+                    if (1..FULL_READ_BYTES).contains(&bytes_read) {
+                        self.reading = Reading::Trickling;
+                    }
                     return Ok(false);
                 }
                 Poll::Ready(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "connection closed")),
                 Poll::Ready(Ok(count)) => {
                     self.sizer.record_read(count, room);
+                    bytes_read += count;
                     self.has_answered = true;
                     self.had_large_read |= count >= LARGE_READ_BYTES;
                     machine.handle_input(link, &mut self.input, now);

@@ -12,6 +12,7 @@ mod driving;
 mod lock_outages;
 mod losses;
 mod own_machine;
+mod read_pause;
 
 use zk_proto::client::drive;
 

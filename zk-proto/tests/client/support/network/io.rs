@@ -70,6 +70,7 @@ pub(crate) struct Socket {
     pub(crate) connection: Connection,
     pub(crate) is_closed_by_server: bool,
     pub(crate) is_closed_by_client: bool,
+    pub(crate) fails_writes: bool,
     pub(crate) reads: usize,
     pub(crate) writes: usize,
     pub(crate) max_bytes_per_read: Option<usize>,
@@ -260,6 +261,9 @@ impl Io for Network {
 
     fn poll_write(&self, stream: &mut Stream, _: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let mut socket = stream.0.borrow_mut();
+        if socket.fails_writes {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
         socket.writes += 1;
         chunks.iter().for_each(|chunk| socket.connection.to_server.extend_from_slice(chunk));
         Poll::Ready(Ok(chunks.iter().map(|chunk| chunk.len()).sum()))
