@@ -57,8 +57,6 @@ workloads! {
     Bundles = "bundles",
     /// Small nodes that are created and deleted. Real servers only.
     Bulk = "bulk",
-    /// Compares the cost of recipe operations with few and with many entries. Real servers only.
-    Growth = "growth",
     /// Reads that are sent at once, after an idle second. Real servers only.
     Burst = "burst",
 }
@@ -76,7 +74,7 @@ impl Workload {
 
     /// Returns whether it needs the many nodes or the timing of a real server.
     pub fn needs_real_server(self) -> bool {
-        matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Growth | Self::Burst)
+        matches!(self, Self::Tree | Self::Bundles | Self::Bulk | Self::Burst)
     }
 }
 

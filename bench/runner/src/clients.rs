@@ -57,7 +57,7 @@ pub(crate) struct Clients {
 
 const ALL: &[Workload] = Workload::ALL;
 /// The number of workloads that need a real server. They come last in [`ALL`].
-const REAL_SERVER_WORKLOADS: usize = 5;
+const REAL_SERVER_WORKLOADS: usize = 4;
 const WITHOUT_REAL_SERVER: &[Workload] = ALL.split_at(ALL.len() - REAL_SERVER_WORKLOADS).0;
 /// The workloads that need neither TLS nor a real server.
 const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];

@@ -122,8 +122,24 @@ fn describe_machine() -> String {
     let model =
         cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": ")).map_or("", |(_, name)| name);
     let system = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let rust = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    let rust = String::from_utf8_lossy(&rust);
+    let rust = output_of("rustc", &["--version"]);
     let count = thread::available_parallelism().map_or(1, usize::from);
-    format!("{count} cores of {model}, Linux {}, {}", system.trim(), rust.trim())
+    format!("{count} cores of {model}, Linux {}, {rust}, with {}", system.trim(), describe_version())
+}
+
+fn describe_version() -> String {
+    let package = output_of("cargo", &["pkgid", "--offline", "zk-proto"]);
+    let version = package.rsplit(['#', '@']).next().unwrap_or_default();
+    let commit = output_of("git", &["rev-parse", "--short", "HEAD"]);
+    // Looks only at the crates, because a run itself changes the results.
+    let is_modified = !output_of("git", &["status", "--porcelain", "--", ":/zk-*"]).is_empty();
+    format!("zk-proto {version} (commit {commit}{})", if is_modified { ", modified" } else { "" })
+}
+
+/// Returns what a program prints, or "unknown" if it fails.
+fn output_of(program: &str, args: &[&str]) -> String {
+    match Command::new(program).args(args).current_dir(env!("CARGO_MANIFEST_DIR")).output() {
+        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+        _ => "unknown".to_owned(),
+    }
 }

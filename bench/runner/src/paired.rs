@@ -44,9 +44,8 @@ pub(crate) fn run_rounds(
 /// Renders the ratios as Markdown, with a table for each workload.
 pub(crate) fn render(results: &Results, reference: &str) -> String {
     let mut text = format!(
-        "Measured on {}. Each round's figure is divided by that of `{reference}`. Medians of these ratios, with the \
-         quartiles in brackets. Quartiles that include 1 are a tie.\n",
-        results.machine
+        "Each round's figure is divided by that of `{reference}`. Medians of these ratios, with the \
+         quartiles in brackets. Quartiles that include 1 are a tie.\n"
     );
     for missing in &results.missing {
         _ = writeln!(text, "\nNot measured: {missing}.");
@@ -60,7 +59,13 @@ pub(crate) fn render(results: &Results, reference: &str) -> String {
 fn append_table(results: &Results, plan: &Plan, reference: &str, text: &mut String) {
     let metrics: Vec<_> = plan.metrics.iter().filter(|metric| !COUNTS.contains(&metric.key)).collect();
     let titles: Vec<_> = metrics.iter().map(|metric| format!("× {}", metric.title)).collect();
-    _ = writeln!(text, "\n### {}\n\n| client | rounds | {} |", plan.title, titles.join(" | "));
+    _ = writeln!(
+        text,
+        "\n### {}\n\n{}\n\n| client | rounds | {} |",
+        plan.title,
+        results.origin(plan.name),
+        titles.join(" | ")
+    );
     _ = writeln!(text, "|---|---:|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name).filter(|client| *client != reference) {
         let ratios: Vec<_> =

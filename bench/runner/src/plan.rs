@@ -242,23 +242,6 @@ pub(crate) const PLANS: &[Plan] = &[
             metric("delete_each_ms", "ms to delete one by one", 0),
         ],
     },
-    Plan {
-        name: "growth",
-        title: "Growth: the time of an operation among 50,000 entries, divided by that among 500",
-        workload: Workload::Growth,
-        operations: 50_000,
-        slow_operations: 50_000,
-        placement: Placement::ClientOnAllCores,
-        delay: None,
-        metrics: &[
-            metric("queue", "Queue", 2),
-            metric("work_queue", "WorkQueue", 2),
-            metric("tree_cache", "TreeCache", 2),
-            metric("children_cache", "ChildrenCache", 2),
-            metric("map", "SharedMap", 2),
-            metric("group", "Group", 2),
-        ],
-    },
 ];
 
 impl Plan {

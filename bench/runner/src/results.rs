@@ -8,7 +8,10 @@ use crate::{Result, clients::BASELINE, round::Samples};
 
 #[derive(Default)]
 pub(crate) struct Results {
+    /// The hardware, the compiler and this client's version in the latest run.
     pub(crate) machine: String,
+    /// The `machine` of each workload, since a run can replace only some of them.
+    machines: BTreeMap<String, String>,
     /// The clients that could not run, each with the reason.
     pub(crate) missing: Vec<String>,
     /// For each workload, a JSON object `{client: {metric: [one sample per round]}}`. Its clients
@@ -48,6 +51,12 @@ impl Results {
         }
         let clients = measured.into_iter().map(|(client, reported)| (client, json!(reported)));
         self.workloads.insert(workload.to_owned(), clients.collect());
+        self.machines.insert(workload.to_owned(), self.machine.clone());
+    }
+
+    /// Returns a sentence that says where and with which version a workload was measured.
+    pub(crate) fn origin(&self, workload: &str) -> String {
+        format!("Measured on {}.", self.machines.get(workload).map_or("an unrecorded machine", String::as_str))
     }
 
     /// Returns the clients of a workload.
@@ -84,13 +93,19 @@ impl Results {
         let mut value: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
         Ok(Self {
             machine: serde_json::from_value(value["machine"].take())?,
+            machines: serde_json::from_value::<Option<_>>(value["machines"].take())?.unwrap_or_default(),
             missing: serde_json::from_value(value["missing"].take())?,
             workloads: serde_json::from_value(value["workloads"].take())?,
         })
     }
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let value = json!({ "machine": self.machine, "missing": self.missing, "workloads": self.workloads });
+        let value = json!({
+            "machine": self.machine,
+            "machines": self.machines,
+            "missing": self.missing,
+            "workloads": self.workloads,
+        });
         fs::write(path, serde_json::to_string_pretty(&value)?)?;
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::{
 pub(crate) const EMPTY_CELL: &str = "–";
 
 pub(crate) fn render(results: &Results) -> String {
-    let mut text = format!("Measured on {}. Medians, with the least and the most in brackets.\n", results.machine);
+    let mut text = "Medians, with the least and the most in brackets.\n".to_owned();
     for missing in &results.missing {
         _ = writeln!(text, "\nNot measured: {missing}.");
     }
@@ -26,7 +26,7 @@ pub(crate) fn render(results: &Results) -> String {
 fn append_table(results: &Results, plan: &Plan, text: &mut String) {
     let columns = columns(results, plan);
     let titles: Vec<_> = columns.iter().map(Column::title).collect();
-    _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
+    _ = writeln!(text, "\n### {}\n\n{}\n\n| client | {} |", plan.title, results.origin(plan.name), titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name) {
         _ = write!(text, "| {client} |");
@@ -122,6 +122,20 @@ mod tests {
         // of the baseline are gone.
         assert!(text.contains("| zk-tokio-ct | 6.000 (6.000–6.000) | 0.25 |\n"), "{text}");
         assert!(!text.contains(BASELINE), "{text}");
+    }
+
+    #[test]
+    fn each_table_names_the_version_that_it_measured() {
+        let mut results = Results::default();
+        for (workload, machine) in [("reads", "A, 0.1.7"), ("writes", "B, 0.1.12")] {
+            results.machine = machine.to_owned();
+            results.replace(workload, run(&[("zk-tokio-ct", 2.0)]));
+        }
+
+        let text = render(&results);
+
+        let origins: Vec<_> = text.lines().filter(|line| line.starts_with("Measured")).collect();
+        assert_eq!(origins, ["Measured on A, 0.1.7.", "Measured on B, 0.1.12."]);
     }
 
     #[test]

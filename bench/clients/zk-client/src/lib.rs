@@ -1,6 +1,5 @@
 //! The workloads for this project's client, shared by the programs for each runtime.
 
-pub mod growth;
 mod trees;
 
 use std::{

@@ -4,7 +4,7 @@
 
 use std::{env, future::Future, time::Duration};
 
-use bench_harness::{Args, Workload, block_on_tokio, burst, tokio_runtime};
+use bench_harness::{Args, block_on_tokio, burst, tokio_runtime};
 use zk_client::Runtime;
 use zk_tokio::{Client, Limits, tls::Tls};
 
@@ -57,10 +57,6 @@ fn main() {
     }
     if args.flavour == "wide-window" {
         return tokio_runtime(&args).block_on(burst_in_wide_window(&args));
-    }
-    if args.workload == Workload::Growth {
-        // This future is not `Send`, so it cannot be spawned.
-        return tokio_runtime(&args).block_on(zk_client::growth::run::<Tokio>(args));
     }
     block_on_tokio(&args, zk_client::run::<Tokio>(args.clone()));
 }

@@ -77,11 +77,11 @@ pub(crate) fn table(results: &Results, text: &mut String) {
         return;
     }
     let columns: BTreeSet<usize> = cases.iter().flat_map(|case| case.workers).copied().collect();
-    _ = write!(
-        text,
-        "\n### `contention`\n\n{}. Requests for each operation are in brackets.\n\n| recipe | client |",
-        title()
-    );
+    _ = writeln!(text, "\n### `contention`\n\n{}. Requests for each operation are in brackets.", title());
+    for origin in cases.iter().map(|case| results.origin(case.name)).collect::<BTreeSet<_>>() {
+        _ = writeln!(text, "{origin}");
+    }
+    text.push_str("\n| recipe | client |");
     for workers in &columns {
         _ = write!(text, " {workers} |");
     }
