@@ -42,6 +42,7 @@ fn main() -> ExitCode {
     Suite::new(|| OnTokio)
         // Also test against in-memory imitations of older ZooKeeper versions and ClickHouse Keeper.
         .on_imitations()
+        .on_real_keeper()
         // Also test with I/O faults, such as reads and writes of a single byte.
         .through_io()
         // The scenarios for recipes and real servers do not depend on the adapter. So by default

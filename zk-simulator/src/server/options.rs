@@ -8,6 +8,21 @@ use super::requests::sasl::Users;
 ///
 /// Versions are ordered by their features: each has all the features of the earlier ones. The
 /// exception is `Keeper26`, which sorts last but lacks a few operations of 3.9.
+///
+/// # How real releases differ
+///
+/// | | 3.4.14 | 3.6.2 | 3.9.4 |
+/// |---|---|---|---|
+/// | requests sent before an unsupported operation | applied; most replies are lost | applied; some replies are lost | as 3.6.2 |
+/// | requests sent behind it | the first is applied | some or all are applied | as 3.6.2 |
+/// | `create2` in a `multi` | `MarshallingError`, and the connection stays | applied | applied |
+/// | a write to a read-only server | refused, ahead of the replies to earlier reads | the same | the same |
+/// | a wrong SASL password | the connection is closed without a reply | `AuthFailed` | `AuthFailed` |
+/// | no SASL if the server requires it | cannot be required | the session starts, and the first request fails | as 3.6.2 |
+/// | a network in an ACL, `ip:10.0.0.0/8` | `InvalidAcl` | accepted | accepted |
+/// | an IPv6 address in an ACL, `ip:::1` | `InvalidAcl` | `InvalidAcl` | accepted |
+/// | a connect request with a null password | never answered | answered | answered |
+/// | `/zookeeper/config` | missing | exists, except on a single server with data of 3.4 | exists |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Version {
@@ -23,14 +38,16 @@ pub enum Version {
     /// * Authentication: by digest. A refusal leaves the connection open.
     /// * Watches: a deleted node fires its data watches and its child watches separately, whether
     ///   the client may read it or not.
-    /// * Nodes: there is `/keeper`, and no `/zookeeper`. Null data is read as empty data.
+    /// * Nodes: there is `/keeper`, and no `/zookeeper`. Writes to `/keeper` and below fail with
+    ///   `BadArguments`, and deleting `/` with `NotEmpty`. Null data is read as empty data.
     /// * ACLs: only `digest` and `auth` entries are kept, and an empty ACL allows everything.
     ///   `getACL` never hides a digest's hash.
     /// * Stats: setting a child's data increments the parent's `cversion`. Deleting a child does
     ///   not change the parent's `pzxid`.
     ///
     /// Not imitated: its own operations (500 and above), replies to pings that overtake others, its
-    /// four-letter words, and its handling of create modes that 3.4 does not have.
+    /// four-letter words, and its handling of create modes that 3.4 does not have. The limits for
+    /// session timeouts and request sizes are those of [`Options`], not Keeper's defaults.
     Keeper,
     /// 3.4.14: as 3.5, without `create2`, containers, nodes with TTL, `reconfig` and the
     /// configuration node, and without operations on watches except `setWatches`. It answers an

@@ -58,6 +58,7 @@ impl Tree {
             pzxid: stat.pzxid,
             // Only ClickHouse Keeper counts writes to a node's children.
             child_data_changes: 0,
+            hides_children: false,
             mtime: stat.mtime,
             version: stat.version,
             // Unlike the `cversion` that clients see, the stored one counts only creates.

@@ -179,9 +179,11 @@ macro_rules! conformance_if_for {
     (MemoryBySingleBytes [FastConnection $($rest:ident)*] $body:tt) => {};
 
     (Memory35 [PersistentWatches $($rest:ident)*] $body:tt) => {};
+    (Memory35 [RecursiveWatches $($rest:ident)*] $body:tt) => {};
     (Memory35 [NewerReadOps $($rest:ident)*] $body:tt) => {};
 
     (Memory34 [PersistentWatches $($rest:ident)*] $body:tt) => {};
+    (Memory34 [RecursiveWatches $($rest:ident)*] $body:tt) => {};
     (Memory34 [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (Memory34 [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (Memory34 [WatchRemoval $($rest:ident)*] $body:tt) => {};
@@ -190,6 +192,7 @@ macro_rules! conformance_if_for {
     (Memory34 [NoDisconnectOnUnsupportedOp $($rest:ident)*] $body:tt) => {};
 
     (MemoryKeeper [PersistentWatches $($rest:ident)*] $body:tt) => {};
+    (MemoryKeeper [RecursiveWatches $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [NewerReadOps $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [ContainersAndTtls $($rest:ident)*] $body:tt) => {};
     (MemoryKeeper [WatchRemoval $($rest:ident)*] $body:tt) => {};

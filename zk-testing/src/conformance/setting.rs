@@ -33,12 +33,16 @@ pub enum Setting {
     Real,
     /// On a real server, through a proxy that forwards pieces of random length.
     RealInRandomPieces,
+    /// On a real ClickHouse Keeper. Only for the tests of this repository.
+    #[doc(hidden)]
+    RealKeeper,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerKind {
     Memory(Version),
     Real,
+    RealKeeper,
 }
 
 impl Setting {
@@ -56,6 +60,7 @@ impl Setting {
             Self::MemoryByIoOfSingleBytes => "io_by_single_bytes",
             Self::Real => "real",
             Self::RealInRandomPieces => "real_in_random_pieces",
+            Self::RealKeeper => "real_keeper",
         }
     }
 
@@ -63,7 +68,7 @@ impl Setting {
     /// skip the settings that only vary the transport. They also skip `Memory38`.
     pub(super) fn tests_layer(self, layer: Layer) -> bool {
         match self {
-            Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real => true,
+            Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real | Self::RealKeeper => true,
             Self::Memory38
             | Self::MemoryBySingleBytes
             | Self::MemoryInRandomPieces
@@ -85,6 +90,7 @@ impl Setting {
             Self::Memory34 => ServerKind::Memory(Version::V3_4),
             Self::MemoryKeeper => ServerKind::Memory(Version::Keeper),
             Self::Real | Self::RealInRandomPieces => ServerKind::Real,
+            Self::RealKeeper => ServerKind::RealKeeper,
         }
     }
 
@@ -100,7 +106,8 @@ impl Setting {
             | Self::MemoryKeeper
             | Self::MemoryByIo
             | Self::MemoryByIoOfSingleBytes
-            | Self::Real => Pieces::AsTheyCome,
+            | Self::Real
+            | Self::RealKeeper => Pieces::AsTheyCome,
         }
     }
 }

@@ -96,6 +96,13 @@ impl<A: Adapter> Suite<A> {
         self.with_settings([Setting::Memory35, Setting::Memory34, Setting::MemoryKeeper], context::run)
     }
 
+    /// Adds a real ClickHouse Keeper, if `ZK_TEST_KEEPER` names one. Only for the tests of this
+    /// repository.
+    #[doc(hidden)]
+    pub fn on_real_keeper(self) -> Self {
+        self.with_settings(crate::ensemble::keeper::is_configured().then_some(Setting::RealKeeper), context::run)
+    }
+
     /// Makes this the reference adapter. Its default run also includes the scenarios that do not
     /// depend on the adapter: those of the recipes, and those on real servers.
     pub fn as_reference(mut self) -> Self {

@@ -51,7 +51,7 @@ define_scenarios! {
         a_failed_multi_names_the_failed_operation_and_applies_none,
         an_empty_multi_succeeds needs [NewerReadOps],
         reads_of_a_multi_read_fail_one_by_one needs [NewerReadOps],
-        the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [PersistentWatches],
+        the_events_of_a_multi_come_in_its_order_and_before_its_reply needs [RecursiveWatches],
     }
     chroot: Core {
         the_connect_string_sets_the_chroot,
@@ -70,7 +70,7 @@ define_scenarios! {
         a_full_session_delays_awaited_calls_and_refuses_others needs [FastConnection],
         a_reply_above_the_limit_fails_its_request_alone needs [NoDisconnectOnUnsupportedOp, FastConnection],
         recipes_report_a_list_that_is_too_large needs [DefaultServerAndTransport, NoDisconnectOnUnsupportedOp],
-        requests_are_counted_by_operation_and_outcome needs [DefaultServerAndTransport, NoDisconnectOnUnsupportedOp],
+        requests_are_counted_by_operation_and_outcome needs [DefaultServerAndTransport, NoDisconnectOnUnsupportedOp, StatInCreateReply],
     }
     trees: Recipe {
         an_ensured_path_stays_when_it_is_empty needs [ContainersAndTtls],
@@ -86,29 +86,29 @@ define_scenarios! {
         every_one_shot_watch_fires_once,
         deletion_fires_every_one_shot_watch_of_the_node,
         the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [NoDisconnectOnUnsupportedOp],
-        the_watch_of_a_dropped_watcher_is_removed needs [PersistentWatches],
+        the_watch_of_a_dropped_watcher_is_removed needs [RecursiveWatches],
         only_the_kind_of_watch_without_a_watcher_is_removed needs [WatchRemoval],
-        watchers_that_come_and_go_leave_the_right_watches needs [PersistentWatches],
+        watchers_that_come_and_go_leave_the_right_watches needs [RecursiveWatches],
     }
     persistent: Core needs [PersistentWatches] {
-        a_recursive_watch_reports_every_descendant_and_no_list,
-        nested_recursive_watches_each_report_everything,
+        a_recursive_watch_reports_every_descendant_and_no_list needs [RecursiveWatches],
+        nested_recursive_watches_each_report_everything needs [RecursiveWatches],
         a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire,
-        a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire,
-        a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list,
+        a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire needs [RecursiveWatches],
+        a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list needs [RecursiveWatches],
         a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path,
-        both_kinds_of_persistent_watches_work_on_one_path_in_either_order,
-        one_shot_watches_take_no_event_from_a_persistent_watch,
+        both_kinds_of_persistent_watches_work_on_one_path_in_either_order needs [RecursiveWatches],
+        one_shot_watches_take_no_event_from_a_persistent_watch needs [RecursiveWatches],
     }
     auth: Core needs [DefaultServerAndTransport] {
         credentials_added_later_apply_to_later_requests needs [NewerReadOps],
         all_credentials_are_sent_again_after_a_reconnect needs [NewerReadOps],
-        credentials_added_while_disconnected_are_sent_on_the_next_connection,
+        credentials_added_while_disconnected_are_sent_on_the_next_connection needs [ResumableSessions],
         the_super_user_ignores_access_control_lists needs [OptInOnRealServers],
         refused_credentials_end_the_session,
         a_server_that_requires_credentials_ends_sessions_without_any needs [RequiredAuthentication, OptInOnRealServers],
     }
-    sasl: Core needs [DefaultServerAndTransport] {
+    sasl: Core needs [DefaultServerAndTransport, Sasl] {
         a_client_with_the_right_password_is_authenticated,
         a_client_with_a_wrong_password_is_refused_with_the_reason needs [OptInOnRealServers],
         requests_of_a_refused_client_are_not_sent needs [OptInOnRealServers],
@@ -130,9 +130,9 @@ define_scenarios! {
         an_endless_tls_handshake_is_given_up,
     }
     reconnect: Adapter {
-        watches_are_set_again_and_stay_silent_without_missed_changes needs [PersistentWatches],
-        missed_changes_are_reported_after_a_reconnect needs [PersistentWatches],
-        a_missed_deletion_fires_all_watches_of_the_node needs [PersistentWatches],
+        watches_are_set_again_and_stay_silent_without_missed_changes needs [RecursiveWatches],
+        missed_changes_are_reported_after_a_reconnect needs [RecursiveWatches],
+        a_missed_deletion_fires_all_watches_of_the_node needs [RecursiveWatches],
         requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
         a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [ResumableSessions],
         idempotent_writes_succeed_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
@@ -142,8 +142,8 @@ define_scenarios! {
         a_session_survives_repeated_cuts needs [ResumableSessions],
         the_next_reply_reveals_a_lost_one_and_the_connection_is_closed needs [InMemoryServer],
         a_session_continues_under_a_new_leader needs [InMemoryServer],
-        a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultServerAndTransport],
-        a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultServerAndTransport],
+        a_client_leaves_a_server_that_is_removed_from_the_list needs [DefaultServerAndTransport, ResumableSessions],
+        a_server_that_stops_reading_costs_the_connection_and_not_the_session needs [DefaultServerAndTransport, ResumableSessions],
     }
     names: Adapter needs [Resolver] {
         a_name_works_if_one_of_its_addresses_does,
@@ -169,8 +169,8 @@ define_scenarios! {
     }
     expiry: Adapter needs [DefaultServerAndTransport] {
         a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins,
-        a_new_session_works_like_the_first needs [PersistentWatches],
-        a_client_can_end_with_its_session needs [PersistentWatches],
+        a_new_session_works_like_the_first needs [PersistentWatches, ResumableSessions],
+        a_client_can_end_with_its_session needs [PersistentWatches, ResumableSessions],
         a_process_halted_for_longer_than_a_ping_keeps_its_session needs [Linux],
         a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else needs [Linux],
     }
@@ -189,7 +189,7 @@ define_scenarios! {
         containers_and_nodes_with_ttl_are_created_if_the_server_announces_them needs [InMemoryServer],
         a_missing_node_among_other_reads_is_an_error needs [InMemoryServer],
     }
-    outage: Adapter needs [DefaultServerAndTransport] {
+    outage: Adapter needs [DefaultServerAndTransport, OwnServer] {
         a_session_with_its_watches_survives_a_restarted_server needs [NewerReadOps],
         a_paused_server_is_noticed_and_its_session_continues needs [OptInOnRealServers],
         a_hundred_thousand_watches_survive_a_restart needs [OptInForCpuTime, WatchRemoval],
@@ -218,7 +218,7 @@ define_scenarios! {
     }
     barriers: Recipe {
         a_barrier_that_is_not_set_is_passed_at_once,
-        all_waiters_pass_when_the_barrier_is_removed_and_not_before,
+        all_waiters_pass_when_the_barrier_is_removed_and_not_before needs [FourLetterWords],
         an_ephemeral_barrier_ends_with_its_owners_session,
         whichever_reply_is_lost_a_barrier_is_set_and_removed,
         members_enter_when_enough_have_come_and_leave_when_all_leave,
@@ -286,11 +286,11 @@ define_scenarios! {
         a_kept_node_has_its_data_until_it_is_removed,
         dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node,
         a_kept_node_is_recreated_in_the_next_session_with_the_same_number needs [ResumableSessions],
-        a_process_that_resumes_a_session_adopts_its_kept_node needs [PersistentWatches],
+        a_process_that_resumes_a_session_adopts_its_kept_node needs [RecursiveWatches],
         a_node_of_another_session_is_awaited_replaced_or_an_error,
         a_refused_creation_is_a_failure_until_a_retry_succeeds needs [UnmodifiedAcls],
         a_kept_node_does_not_delay_the_end_of_its_client,
-        a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [PersistentWatches],
+        a_kept_node_with_a_ttl_is_refreshed_before_it_expires needs [RecursiveWatches],
     }
     partitions: Recipe {
         partitions_are_divided_among_all_and_reassigned_as_members_change,
@@ -322,12 +322,12 @@ define_scenarios! {
         children_count_as_settled_after_a_time_without_changes,
         an_unreadable_child_is_left_out_and_does_not_delay_the_others,
         a_cache_can_skip_the_data_of_children,
-        a_dropped_cache_ends_its_events_and_leaves_no_watch needs [WatchRemoval],
+        a_dropped_cache_ends_its_events_and_leaves_no_watch needs [WatchRemoval, FourLetterWords],
     }
     node_caches: Recipe {
         a_node_is_followed_through_deletions_and_creations,
         an_unreadable_node_shows_the_error_until_it_is_readable,
-        a_dropped_cache_leaves_no_watch needs [WatchRemoval],
+        a_dropped_cache_leaves_no_watch needs [WatchRemoval, FourLetterWords],
         a_cache_keeps_its_last_view_when_its_client_ends,
     }
     tree_caches: Recipe {
@@ -335,7 +335,7 @@ define_scenarios! {
         a_cache_contains_only_the_selected_nodes,
         a_whole_chroot_is_followed_from_its_root needs [NoDisconnectOnUnsupportedOp],
         both_kinds_of_caches_match_the_tree_after_any_edits,
-        dropped_caches_leave_no_watch needs [WatchRemoval],
+        dropped_caches_leave_no_watch needs [WatchRemoval, FourLetterWords],
         a_tree_is_followed_on_a_server_without_persistent_watches needs [InMemoryServer],
         more_nodes_than_16_bits_count_are_read_and_followed needs [InMemoryServer, OptInForCpuTime],
         a_new_child_among_thousands_costs_one_read needs [InMemoryServer],
@@ -355,7 +355,7 @@ define_scenarios! {
         an_entry_is_set_only_if_it_is_unchanged_since_it_was_read,
         a_removed_entry_is_gone_and_entries_below_it_stay,
         an_entry_that_may_not_be_read_is_reported needs [UnmodifiedAcls],
-        a_dropped_map_keeps_no_watch needs [WatchRemoval],
+        a_dropped_map_keeps_no_watch needs [WatchRemoval, FourLetterWords],
         whichever_reply_is_lost_an_entry_is_set_once,
     }
     numbers: Recipe {
@@ -379,7 +379,7 @@ define_scenarios! {
         old_releases_are_deleted_but_not_the_current_one,
         an_incomplete_release_is_not_deleted_while_its_writer_is_connected,
         a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays,
-        a_dropped_follower_keeps_no_watch needs [WatchRemoval],
+        a_dropped_follower_keeps_no_watch needs [WatchRemoval, FourLetterWords],
         whichever_reply_is_lost_a_release_is_published_once needs [ResumableSessions],
     }
     queues: Recipe {
@@ -407,7 +407,7 @@ define_scenarios! {
         a_value_is_computed_from_the_current_one,
         a_value_is_set_only_if_it_is_unchanged_since_it_was_read,
         a_recreated_value_is_another_one_at_any_version,
-        a_dropped_value_keeps_no_session_and_no_watch needs [WatchRemoval],
+        a_dropped_value_keeps_no_session_and_no_watch needs [WatchRemoval, FourLetterWords],
         whichever_reply_is_lost_a_value_is_set_once,
     }
     work_queues: Recipe {

@@ -39,6 +39,8 @@
 //! its directory remains in these cases.
 
 mod builder;
+#[doc(hidden)]
+pub mod keeper;
 mod kerberos;
 mod launch;
 mod mode;

@@ -39,6 +39,11 @@ const KEEPER_PATH: &str = "/keeper";
 const KEEPER_API_PATH: &str = "/keeper/api_version";
 const KEEPER_FLAGS_PATH: &str = "/keeper/feature_flags";
 
+/// Returns whether `path` is `/keeper` or below it.
+pub(super) fn is_in_keepers_subtree(path: &str) -> bool {
+    path.strip_prefix(KEEPER_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 /// Returns whether this is one of the nodes that always exist.
 pub(super) fn is_system_node(path: &str, version: Version) -> bool {
     match path {
@@ -122,6 +127,13 @@ impl Tree {
         ];
         for (path, acl) in system_nodes.into_iter().filter(|(path, _)| is_system_node(path, version)) {
             self.attach(path.into(), empty(acl));
+        }
+        if let Some(keeper) = self.get_mut(KEEPER_PATH) {
+            keeper.hides_children = true;
+        }
+        if let Some(root) = self.get_mut("/").filter(|_| version.is_keeper()) {
+            // Keeper's root begins with a `cversion` of 0, and ZooKeeper's with -1.
+            root.child_data_changes = 1;
         }
         if let Some(api) = self.get_mut(KEEPER_API_PATH) {
             api.data = Some(Box::from(*b"0"));

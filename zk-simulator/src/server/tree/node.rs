@@ -50,6 +50,8 @@ pub(crate) struct Node {
     pub(crate) child_data_changes: i32,
     pub(crate) aversion: i32,
     pub(crate) children: Children,
+    /// Whether the `Stat` leaves out the children, as that of Keeper's `/keeper` does.
+    pub(crate) hides_children: bool,
 }
 
 impl Node {
@@ -68,6 +70,7 @@ impl Node {
             child_data_changes: 0,
             aversion: 0,
             children: Children::default(),
+            hides_children: false,
         }
     }
 
@@ -78,7 +81,7 @@ impl Node {
     /// Returns the `Stat` for clients: its `cversion` counts deletions of children too, and only
     /// sessions appear as owners.
     pub(crate) fn stat(&self) -> Stat {
-        let num_children = i32::try_from(self.children.len()).unwrap_or(i32::MAX);
+        let num_children = if self.hides_children { 0 } else { i32::try_from(self.children.len()).unwrap_or(i32::MAX) };
         // `cversion` has 32 bits on every server, and wraps.
         let [low_bytes @ .., _, _, _, _] = self.sequence_counter.to_le_bytes();
         let children_created = i32::from_le_bytes(low_bytes);

@@ -20,7 +20,7 @@ use crate::server::{
     java,
     options::{Options, Version},
     tree::{
-        Tree, acls, is_system_node,
+        Tree, acls, is_in_keepers_subtree, is_system_node,
         node::{AclList, MAX_TTL_MS, Owner},
         parent,
     },
@@ -212,6 +212,11 @@ impl<'a> WriteValidator<'a> {
         }
     }
 
+    fn refuse_keepers_subtree(&self, path: &str) -> Result<(), ErrorCode> {
+        let is_refused = self.options.version.is_keeper() && is_in_keepers_subtree(path);
+        if is_refused { Err(ErrorCode::BadArguments) } else { Ok(()) }
+    }
+
     fn create(&self, create: &Create) -> Result<Change, ErrorCode> {
         self.check_mode(create)?;
         let mut path = non_null_path(create.path.as_ref())?.into_owned();
@@ -229,6 +234,7 @@ impl<'a> WriteValidator<'a> {
             path = format!("{path}{:010}", parent_node.sequence_counter);
         }
         validate(&path)?;
+        self.refuse_keepers_subtree(&path)?;
         if self.lookup(&path).is_ok() {
             return Err(ErrorCode::NodeExists);
         }
@@ -284,7 +290,10 @@ impl<'a> WriteValidator<'a> {
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = non_null_path(request.path.as_ref())?;
-        if path.contains('\0') || is_system_node(&path, self.options.version) {
+        self.refuse_keepers_subtree(&path)?;
+        // Keeper does not protect the root, which is never empty.
+        let version = self.options.version;
+        if path.contains('\0') || (!version.is_keeper() && is_system_node(&path, version)) {
             return Err(ErrorCode::BadArguments);
         }
         let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
@@ -301,6 +310,7 @@ impl<'a> WriteValidator<'a> {
 
     fn set_data(&self, request: &SetDataRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
+        self.refuse_keepers_subtree(&path)?;
         let node = self.lookup(&path)?;
         self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
@@ -311,6 +321,7 @@ impl<'a> WriteValidator<'a> {
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
         let path = valid_path(request.path.as_ref())?;
+        self.refuse_keepers_subtree(&path)?;
         let acl_or_error = acls::to_stored(request.acl.as_deref(), self.identities, self.options);
         self.refuse_invalid_acl_early(&acl_or_error)?;
         let node = self.lookup(&path)?;

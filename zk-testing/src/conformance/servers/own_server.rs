@@ -67,6 +67,7 @@ impl OwnServer {
                 };
                 Self::Memory(builder.start().unwrap())
             }
+            ServerKind::RealKeeper => panic!("the table must say that this scenario needs `OwnServer`"),
             ServerKind::Real => {
                 let builder = ensemble::Builder::new();
                 let builder = match settings {

@@ -62,6 +62,7 @@ impl SecureServer {
                 };
                 SecureKind::Memory(builder.start().unwrap())
             }
+            ServerKind::RealKeeper => panic!("the table must say that this scenario needs `Tls`"),
             ServerKind::Real => {
                 let keys = directory.join("keys.pem");
                 let trusted = directory.join("trusted.pem");

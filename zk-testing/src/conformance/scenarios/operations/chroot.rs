@@ -54,7 +54,7 @@ pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContex
 
     assert_eq!(client.get_data("/app").await.unwrap().0, "root");
     // As without a chroot, a client cannot delete its own `/`.
-    assert_eq!(error_code(app.delete("/").await), ErrorCode::BadArguments);
+    assert_eq!(error_code(app.delete("/").await), context.root_deletion_error());
 }
 
 /// The server reports these events for the full path of `/app`. Removing the chroot from that path

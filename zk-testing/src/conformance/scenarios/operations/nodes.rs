@@ -54,7 +54,7 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.delete("/missing").await), ErrorCode::NoNode);
     // A client cannot delete its chroot. It sends `delete("/")` without the chroot prefix, and the
     // server refuses to delete the real root.
-    assert_eq!(error_code(client.delete("/").await), ErrorCode::BadArguments);
+    assert_eq!(error_code(client.delete("/").await), context.root_deletion_error());
     client.delete("/node/child").version(0).await.unwrap();
     client.delete("/node").await.unwrap();
 
