@@ -6,5 +6,6 @@ mod memory_hostile;
 mod memory_random;
 mod proxy;
 mod quorum;
+mod real_keeper;
 mod scenarios;
 mod server;
