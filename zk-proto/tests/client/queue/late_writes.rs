@@ -32,3 +32,52 @@ fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
         assert_eq!(with_late_write(&env, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
     });
 }
+
+/// Keeper keeps the old session and its claim, so it would still apply the delayed transaction.
+#[test]
+fn a_delivery_that_loses_its_transaction_and_session_is_unknown_while_the_server_has_its_claim() {
+    for (version, lost, expected) in [
+        (Version::Keeper, Lost::Request, Settled::Unknown),
+        (Version::Keeper26, Lost::Request, Settled::Unknown),
+        (Version::Keeper26, Lost::RequestAndSession, Settled::ClaimLost),
+        (Version::V3_9, Lost::RequestAndSession, Settled::ClaimLost),
+    ] {
+        for call in ["ack", "requeue", "divert"] {
+            run_unconnected(version, std::convert::identity, async |env| {
+                env.connect().await;
+                let queue = WorkQueue::new(&env.client, "/q").unwrap();
+                assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+                let delivery = queue.take().await.unwrap();
+                env.disconnect_at_next(OpCode::Multi, lost);
+
+                let settled = match call {
+                    "ack" => delivery.ack().await,
+                    "requeue" => delivery.requeue_at_tail().await,
+                    _ => delivery.divert().await,
+                };
+
+                assert_eq!(settled, Ok(expected), "{call} on {version:?}, {lost:?}");
+                assert_eq!(queue.take().await.unwrap().item().data(), "item");
+            });
+        }
+    }
+}
+
+#[test]
+fn on_keeper_an_item_returns_after_a_lost_nack_and_an_unsent_ack_changes_nothing() {
+    run_unconnected(Version::Keeper26, std::convert::identity, async |env| {
+        env.connect().await;
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        let first = queue.take().await.unwrap();
+        env.disconnect_at_next(OpCode::Delete, Lost::Request);
+
+        assert_eq!(first.nack().await, Ok(()));
+        assert_eq!(env.faults().len(), 1);
+        let second = queue.take().await.unwrap();
+        env.drop_connection().await;
+
+        assert_eq!(second.ack().await, Ok(Settled::ClaimLost));
+        assert_eq!(queue.len().await, Ok(1));
+    });
+}

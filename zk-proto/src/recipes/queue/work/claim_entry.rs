@@ -102,7 +102,7 @@ impl WorkQueue {
     }
 
     pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
-        // Any `Ok` outcome will do: in each case, the claim or the item is gone.
+        // Any `Ok` outcome will do: in each case, this worker no longer has the item.
         delivery.divert_without_timeout().await.map(drop)
     }
 }
