@@ -26,6 +26,10 @@ pub(super) fn diagnose(facts: &[Fact], lost: &LostLink, end: Option<End>, until:
         return Verdict::certain(LossCause::Restored);
     }
     let expiry_reports = ExpiryReports::new(facts, lost);
+    // ClickHouse Keeper refuses to resume even a live session. So its answer is no evidence of an
+    // expiry, and only ends the outage, as a reconnect does.
+    let has_reached_keeper = lost.is_keeper_like && !expiry_reports.is_empty();
+    let end = if has_reached_keeper { None } else { end };
     // The client can also declare the session expired by itself (`Config::give_up_after`). Count
     // only an expiry that a server has reported.
     let is_expired = end == Some(End::Expired) && !expiry_reports.is_empty();

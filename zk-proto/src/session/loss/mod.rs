@@ -76,6 +76,8 @@ pub(super) struct LostLink {
     /// The session timeout.
     pub(super) timeout: Duration,
     pub(super) server_count: usize,
+    /// Whether the server's handshake was like that of ClickHouse Keeper, which resumes no session.
+    pub(super) is_keeper_like: bool,
     /// When guards lapse, if the session had any, and knew of no other server that could save them.
     pub(super) single_server_lapse: Option<Instant>,
     /// Whether the server's TCP stack had acknowledged the sent bytes, if this is known.

@@ -34,6 +34,7 @@ fn lost(reason: DisconnectReason, lost_at: Instant) -> LostLink {
         last_confirmed: at(10),
         timeout: SECOND * 6,
         server_count: 3,
+        is_keeper_like: false,
         single_server_lapse: None,
         delivery: None,
         is_acked_but_unanswered: false,
