@@ -39,7 +39,7 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(servers: &str) -> Result<(), Error> {
+pub(crate) async fn run(servers: &str) -> Result<(), Error> {
     // `OnExpiry::End` ends the client when its session expires, instead of starting a new session.
     let client = zk_async_std::builder(servers)?
         .connect_timeout(TIMEOUT)
@@ -65,7 +65,13 @@ async fn run(servers: &str) -> Result<(), Error> {
 
 async fn tour(client: &Client) -> Result<(), Error> {
     // A recursive watch reports all changes below the root, until it is dropped.
-    let mut tree = client.add_watch("/", AddWatchMode::PersistentRecursive).await?;
+    let tree = match client.add_watch("/", AddWatchMode::PersistentRecursive).await {
+        Err(Error::Server(ErrorCode::Unimplemented)) => {
+            println!("left out      the recursive watch, which needs ZooKeeper 3.6 or later");
+            None
+        }
+        watcher => Some(watcher?),
+    };
 
     // Writing with a version: the second write with the same version fails.
     let (path, stat) = client.create("/greeting", b"hello").await?;
@@ -86,13 +92,21 @@ async fn tour(client: &Client) -> Result<(), Error> {
 
     // A transaction: all operations or none. The error contains the failed operation. `check`
     // requires the node to be at version 1.
-    let done = client
-        .multi()
-        .check("/greeting", 1)
-        .set_data("/greeting", b"changed by a multi", None)
-        .create_with(Create2::new("/jobs", b"").mode(CreateMode::Container))
-        .create("/jobs/one", b"")
-        .await?;
+    let transaction = |mode| {
+        client
+            .multi()
+            .check("/greeting", 1)
+            .set_data("/greeting", b"changed by a multi", None)
+            .create_with(Create2::new("/jobs", b"").mode(mode))
+            .create("/jobs/one", b"")
+    };
+    let done = match transaction(CreateMode::Container).await {
+        Err(Error::Server(ErrorCode::Unimplemented)) => {
+            println!("left out      the container, which this server lacks: /jobs is a persistent node");
+            transaction(CreateMode::Persistent).await?
+        }
+        done => done?,
+    };
     println!("multi         {} operations as one", done.len());
     let failed = client.multi().create("/jobs/two", b"").delete("/nowhere", None).await;
     println!("multi         {}", failed.expect_err("there is no /nowhere"));
@@ -107,11 +121,13 @@ async fn tour(client: &Client) -> Result<(), Error> {
     println!("children      {}", children.to_sorted().join(" "));
 
     // An event arrives before the reply to any later request, so all events have arrived by now.
-    while let Some(event) = tree.next().await.transpose()? {
-        println!("watched       {:?} {}", event.kind, event.path);
-        // `Resync` replaces the events that were missed while the client was disconnected.
-        if event.path == "/jobs/five" || event.kind == zk_async_std::WatchedEventKind::Resync {
-            break;
+    if let Some(mut tree) = tree {
+        while let Some(event) = tree.next().await.transpose()? {
+            println!("watched       {:?} {}", event.kind, event.path);
+            // `Resync` replaces the events that were missed while the client was disconnected.
+            if event.path == "/jobs/five" || event.kind == zk_async_std::WatchedEventKind::Resync {
+                break;
+            }
         }
     }
 

@@ -39,7 +39,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(servers: &str) -> Result<(), Error> {
+pub(crate) fn run(servers: &str) -> Result<(), Error> {
     // With `OnExpiry::End`, an expired session ends the client instead of being replaced.
     let client = zk_blocking::builder(servers)?
         .connect_timeout(TIMEOUT)
@@ -65,7 +65,13 @@ fn run(servers: &str) -> Result<(), Error> {
 
 fn tour(client: &Client) -> Result<(), Error> {
     // A recursive watch reports all changes below the root, until it is dropped.
-    let mut tree = client.add_watch("/", AddWatchMode::PersistentRecursive).wait()?;
+    let tree = match client.add_watch("/", AddWatchMode::PersistentRecursive).wait() {
+        Err(Error::Server(ErrorCode::Unimplemented)) => {
+            println!("left out      the recursive watch, which needs ZooKeeper 3.6 or later");
+            None
+        }
+        watcher => Some(watcher?),
+    };
 
     // Writing with a version: the second write with the same version fails.
     let (path, stat) = client.create("/greeting", b"hello").wait()?;
@@ -86,13 +92,21 @@ fn tour(client: &Client) -> Result<(), Error> {
 
     // A transaction: all operations or none. The error contains the failed operation.
     // `check` requires version 1 of the node, and `None` accepts any version.
-    let done = client
-        .multi()
-        .check("/greeting", 1)
-        .set_data("/greeting", b"changed by a multi", None)
-        .create_with(Create2::new("/jobs", b"").mode(CreateMode::Container))
-        .create("/jobs/one", b"")
-        .wait()?;
+    let transaction = |mode| {
+        client
+            .multi()
+            .check("/greeting", 1)
+            .set_data("/greeting", b"changed by a multi", None)
+            .create_with(Create2::new("/jobs", b"").mode(mode))
+            .create("/jobs/one", b"")
+    };
+    let done = match transaction(CreateMode::Container).wait() {
+        Err(Error::Server(ErrorCode::Unimplemented)) => {
+            println!("left out      the container, which this server lacks: /jobs is a persistent node");
+            transaction(CreateMode::Persistent).wait()?
+        }
+        done => done?,
+    };
     println!("multi         {} operations as one", done.len());
     let failed = client.multi().create("/jobs/two", b"").delete("/nowhere", None).wait();
     println!("multi         {}", failed.expect_err("there is no /nowhere"));
@@ -111,13 +125,15 @@ fn tour(client: &Client) -> Result<(), Error> {
     println!("children      {}", children.to_sorted().join(" "));
 
     // An event arrives before the reply to any later request, so all events have arrived by now.
-    for event in tree.events() {
-        let event = event?;
-        println!("watched       {:?} {}", event.kind, event.path);
-        // Stop at the last write's event, because the iterator would wait for more. After a
-        // disconnect, a `Resync` replaces the missed events, which may include that one.
-        if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
-            break;
+    if let Some(mut tree) = tree {
+        for event in tree.events() {
+            let event = event?;
+            println!("watched       {:?} {}", event.kind, event.path);
+            // Stop at the last write's event, because the iterator would wait for more. After a
+            // disconnect, a `Resync` replaces the missed events, which may include that one.
+            if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
+                break;
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests that are specific to async-std. The conformance suite covers what all runtimes share.
 
 mod connector;
+mod quickstart;
 mod smol_executor;
 
 use std::{

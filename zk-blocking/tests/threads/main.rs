@@ -13,6 +13,7 @@ mod lost_connections;
 mod mio_driver;
 mod nested;
 mod prelude;
+mod quickstart;
 mod sharing;
 mod slow_connects;
 mod smoke;

@@ -45,7 +45,11 @@ use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-use zk_testing::tokio::{Cluster, explore};
+use zk_testing::{
+    TestServer,
+    server::Version,
+    tokio::{Cluster, explore},
+};
 use zk_tokio::recipes::{AtomicNumber, ChildrenCache, FencingToken, Group, Lock, Put, WorkQueue};
 
 use crate::support::{
@@ -269,6 +273,19 @@ fn the_quickstart_either_cleans_up_or_fails_because_of_the_fault() {
         }
         Ok(())
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_quickstart_runs_on_every_server() -> TestResult {
+    for version in [Version::V3_4, Version::V3_5, Version::V3_9, Version::Keeper, Version::Keeper26] {
+        let cluster = Cluster::from_builder(TestServer::builder().version(version))?;
+        let before = cluster.children("/");
+
+        assert_eq!(quickstart::visit(&cluster.connect().await?).await, Ok(()), "{version:?}");
+
+        assert_eq!(cluster.children("/"), before);
+    }
+    Ok(())
 }
 
 #[test]
