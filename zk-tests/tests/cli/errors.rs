@@ -260,3 +260,27 @@ fn a_message_shortens_the_input_that_it_quotes_and_keeps_its_reason() {
         assert!(stderr.chars().count() < max_chars, "{stderr}");
     }
 }
+
+#[test]
+fn an_unsupported_operation_gets_its_own_advice() {
+    for version in [Version::V3_4, Version::Keeper] {
+        let server = TestServer::builder().version(version).start().unwrap();
+        let zk = Zk::on(server.connect_string());
+
+        for (line, advice) in [
+            ("whoami", "needs ZooKeeper 3.7"),
+            ("watch -R /", "the client refuses recursive watches"),
+            ("create --container /a", "containers need"),
+            ("create --ttl 5000 /a", "`extendedTypesEnabled`"),
+            ("reconfig --leave 1", "needs an ensemble"),
+        ] {
+            let outcome = zk.run(line);
+            assert_eq!(outcome.stderr.contains("TTL"), line.contains("--ttl"), "{outcome}");
+            outcome.fails(exit::ERROR, &[advice]);
+        }
+        for line in ["getEphemerals /", "getAllChildrenNumber /", "addWatch /"] {
+            zk.run_with_stdin("shell", line).fails(exit::ERROR, &["ZooKeeper 3.6"]);
+        }
+        zk.run_with_stdin("multi", "create --container /a").fails(exit::ERROR, &["containers and TTL nodes need"]);
+    }
+}

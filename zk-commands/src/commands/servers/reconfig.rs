@@ -1,7 +1,7 @@
 //! Changes the members of an ensemble: `reconfig`.
 
 use clap::Args;
-use zk_proto::Zxid;
+use zk_proto::{Zxid, code::OpCode};
 
 use super::server;
 use crate::{
@@ -73,7 +73,9 @@ impl Reconfig {
                 request = request.from_config(version);
             }
             let reply = request.timeout(session.request_timeout).wait();
-            let (data, stat) = reply.map_err(|error| Needs::WRITE.explain(error)).about("/zookeeper/config")?;
+            let (data, stat) = reply
+                .map_err(|error| Needs::WRITE.explain(error).of_operation(OpCode::Reconfig))
+                .about("/zookeeper/config")?;
             server::print_config(&mut session.output, &data, &stat)
         })
     }

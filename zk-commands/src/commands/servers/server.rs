@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::{Map, json};
-use zk_proto::record::Stat;
+use zk_proto::{code::OpCode, record::Stat};
 
 use crate::{
     failure::{About, Failure},
@@ -44,7 +44,7 @@ pub(crate) struct WhoAmI {}
 impl WhoAmI {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
-            let identities = session.read(session.client.who_am_i())?;
+            let identities = session.read(session.client.who_am_i()).of_operation(OpCode::WhoAmI)?;
             identities.iter().try_for_each(|identity| {
                 let scheme = identity.auth_scheme.as_deref().unwrap_or_default();
                 let user = identity.user.as_deref().unwrap_or_default();

@@ -12,7 +12,12 @@ use std::ffi::OsString;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Map, json};
-use zk_proto::{AuthInfo, code::AddWatchMode, record::Stat, request::GetData};
+use zk_proto::{
+    AuthInfo,
+    code::{AddWatchMode, OpCode},
+    record::Stat,
+    request::GetData,
+};
 
 pub(crate) use syntax::replacement;
 pub(super) use syntax::{Line, help, zkcli_only_names};
@@ -94,14 +99,18 @@ impl Line {
             }
             "getEphemerals" => {
                 let prefix = if self.arguments.is_empty() { "/" } else { &path };
-                let mut paths = session.read(client.get_ephemerals(prefix)).about(prefix)?;
+                let mut paths =
+                    session.read(client.get_ephemerals(prefix)).of_operation(OpCode::GetEphemerals).about(prefix)?;
                 paths.sort();
                 paths.iter().try_for_each(|path| {
                     session.output.print_json_or_text(|| json!({ "path": path }), || path.clone())
                 })?;
             }
             "getAllChildrenNumber" => {
-                let count = session.read(client.get_all_children_number(&path)).about(&path)?;
+                let count = session
+                    .read(client.get_all_children_number(&path))
+                    .of_operation(OpCode::GetAllChildrenNumber)
+                    .about(&path)?;
                 session
                     .output
                     .print_json_or_text(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
@@ -147,7 +156,7 @@ impl Line {
             Some(_) => return Err(Failure::usage("the mode is PERSISTENT or PERSISTENT_RECURSIVE")),
         };
         let added = session.client.add_watch(path, mode).timeout(session.request_timeout).wait();
-        watches.add(path, kind, added.about(path)?);
+        watches.add(path, kind, added.of_operation(OpCode::AddWatch).about(path)?);
         let mut permission = ReadPermission::new(session, path);
         if kind == WatchKind::Recursive {
             permission.check_tree(session)?;

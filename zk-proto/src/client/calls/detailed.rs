@@ -7,7 +7,7 @@ use crate::{
     Chroot,
     client::{Client, ConnectFailure, Error},
     code::{ErrorCode, OpCode},
-    request::Request,
+    request::{MultiFailure, Request},
 };
 
 /// An [`Error`] together with the operation and the path of its call. Returned by
@@ -15,7 +15,8 @@ use crate::{
 ///
 /// Both `Display` and `Debug` print a message such as
 /// `getData "/jobs/7" below the chroot "/app": no such node`. If the call timed out while the
-/// client was disconnected, the message also says what went wrong with each server.
+/// client was disconnected, the message also says what went wrong with each server. After
+/// [`ErrorCode::Unimplemented`], it says which server or setting the operation needs.
 #[derive(Clone, PartialEq, Eq)]
 // `Debug` is implemented in `crate::errors`.
 #[non_exhaustive]
@@ -51,7 +52,15 @@ impl fmt::Display for CallError {
                 write!(f, " below the chroot {:?}", crate::path::hide_options(self.root.as_str()))?;
             }
         }
-        write!(f, ": {}", self.error)?;
+        match &self.error {
+            Error::Server(code @ ErrorCode::Unimplemented) => write!(f, ": {code} ({})", self.operation.requirement())?,
+            Error::Multi(failure) if failure.error == ErrorCode::Unimplemented => {
+                let MultiFailure { index, error, .. } = &**failure;
+                let requirement = self.operation.requirement();
+                write!(f, ": operation {index} of the multi failed: {error} ({requirement}); none was applied")?;
+            }
+            error => write!(f, ": {error}")?,
+        }
         if self.lacks_parent() {
             f.write_str("; its parent is missing, which a create with `.parents()` adds")?;
         }

@@ -301,3 +301,27 @@ fn closing_sends_the_accepted_writes_that_a_resent_read_has_pushed_beyond_the_li
 
     assert!(server.pending_paths().contains(&"/write"), "{:?}", server.pending_paths());
 }
+
+#[test]
+fn a_detailed_error_names_what_an_unsupported_operation_needs() {
+    for version in [Version::V3_4, Version::Keeper] {
+        run_unconnected(version, std::convert::identity, async |env| {
+            env.connect().await;
+            let client = &env.client;
+            let watch = client.add_watch("/", AddWatchMode::PersistentRecursive);
+
+            for (error, remedy) in [
+                (client.who_am_i().detailed().await.unwrap_err(), "ZooKeeper 3.7"),
+                (client.get_ephemerals("/").detailed().await.unwrap_err(), "ZooKeeper 3.6"),
+                (watch.detailed().await.unwrap_err(), "the wrong path"),
+                (client.create("/a", b"").container().detailed().await.unwrap_err(), "containers need"),
+                (client.create("/a", b"").ttl(SECOND).detailed().await.unwrap_err(), "TTL nodes need"),
+            ] {
+                let message = error.to_string();
+                assert_eq!(error.error, Error::Server(ErrorCode::Unimplemented));
+                assert!(message.contains(remedy), "{message}");
+                assert_eq!(message.contains("extendedTypes"), error.operation == OpCode::CreateTtl, "{message}");
+            }
+        });
+    }
+}
