@@ -6,12 +6,14 @@ use serde_json::Value;
 use crate::{
     failure::{Exit, Failure, result_after_printing},
     input::node_path::NodePath,
+    note::warn_once,
     options::Options,
     output::{Output, change},
     session::with_two_sessions,
+    text::and_others,
     tree::{
         compare::{Compared, QuotaDifference, TreeRoot, compare, compare_quotas},
-        counters::LagFinder,
+        counters::{LagFinder, LaggingCounter},
         progress::Progress,
         quotas::Quota,
         walk::Content,
@@ -28,6 +30,10 @@ use crate::{
 /// A node's counter is the number that its next sequential child gets. "~" also marks a counter
 /// that is lower in the second tree, if it could repeat the number of an existing child. With
 /// --other, "~" marks every lower counter, and every quota that the second tree lacks.
+///
+/// ClickHouse Keeper shows only an estimate of a counter once children were deleted. The command
+/// warns where that matters, which does not affect the exit code. "zk mirror --dry-run" measures
+/// the counters of the second tree.
 #[derive(Args, Debug)]
 pub(crate) struct Diff {
     /// The root of the first tree
@@ -89,12 +95,11 @@ impl Diff {
         let is_other_ensemble = self.other.is_some();
         // A counter includes deleted children, so it can differ between trees with equal nodes.
         // Within one ensemble, report only the differences that can make a create fail.
-        for lag in &counter_lags.finish() {
-            let may_repeat_child_number = lag.collides();
-            if !self.no_counters && (is_other_ensemble || may_repeat_child_number) {
-                *differs = true;
-                change::print_property(output, &lag.path, "counter", lag.in_source.into(), lag.in_copy.into())?;
-            }
+        let matters = |lag: &LaggingCounter| !self.no_counters && (is_other_ensemble || lag.collides());
+        let uncertain_lags: Vec<_> = counter_lags.uncertain_lags().into_iter().filter(matters).collect();
+        for lag in counter_lags.finish().into_iter().filter(matters) {
+            *differs = true;
+            change::print_property(output, &lag.path, "counter", lag.in_source.into(), lag.in_copy.into())?;
         }
         if is_other_ensemble && !self.no_quotas {
             for QuotaDifference { path, first, second } in compare_quotas(first, second)? {
@@ -102,7 +107,15 @@ impl Diff {
                 change::print_property(output, &path, "quota", limits(Some(&first)), limits(second.as_ref()))?;
             }
         }
-        output.flush()
+        output.flush()?;
+        if let [LaggingCounter { path, .. }, others @ ..] = &uncertain_lags[..] {
+            warn_once(format_args!(
+                "{path}: the counters cannot be compared: ClickHouse Keeper shows only an estimate, which may be too \
+                 high (\"zk mirror --dry-run\" measures that of the second tree){}",
+                and_others(others.len())
+            ));
+        }
+        Ok(())
     }
 }
 

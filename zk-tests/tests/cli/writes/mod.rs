@@ -9,6 +9,7 @@ mod backups;
 mod dry_runs;
 #[cfg(unix)]
 mod joined_exports;
+mod keeper_counters;
 #[cfg(unix)]
 mod migration;
 mod moving;
