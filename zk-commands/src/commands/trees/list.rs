@@ -13,7 +13,7 @@ use crate::{
     text::utc,
     tree::{
         progress::Progress,
-        walk::{Position, walk_tree, walked_nodes},
+        walk::{Position, invalid_name, walk_tree, walked_nodes},
         window::Window,
     },
 };
@@ -82,23 +82,28 @@ impl Ls {
             let request = client.exists(&path).resend().timeout(session.request_timeout).send();
             window.push(path, request);
             if let Some((path, stat)) = window.wait_if_full() {
-                self.print_child(&mut session.output, path, stat)?;
+                self.print_child(session, path, stat)?;
             }
         }
         for (path, stat) in window {
-            self.print_child(&mut session.output, path, stat)?;
+            self.print_child(session, path, stat)?;
         }
         Ok(())
     }
 
     fn print_child(
         &self,
-        output: &mut Output,
+        session: &mut Session,
         path: String,
         stat: Result<Option<Stat>, zk_proto::client::Error>,
     ) -> Result<(), Failure> {
+        if let Some(failure) = invalid_name(&path) {
+            session.output.print_json_or_text(|| json!({ "path": path }), || name(&path).to_string())?;
+            session.failures.report(failure);
+            return Ok(());
+        }
         match stat.map_err(ReadError).about(&path)? {
-            Some(stat) => self.print(output, &path, name(&path), &stat),
+            Some(stat) => self.print(&mut session.output, &path, name(&path), &stat),
             // The child was deleted meanwhile.
             None => Ok(()),
         }

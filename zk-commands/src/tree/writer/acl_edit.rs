@@ -40,6 +40,7 @@ use crate::{
         acl_entries::{grants_nothing, has_scheme, may_be_masked_for, open_if_empty},
         acl_walk::{NodeAcl, for_each_acl},
         progress::Progress,
+        walk::invalid_name,
         window::{Window, pipelined},
     },
     unfinished::CompletedCount,
@@ -101,7 +102,7 @@ impl NodeError {
 
     fn about(self, path: &str) -> Failure {
         let failure = match self {
-            Self::Denied => Needs::ADMIN.denial(),
+            Self::Denied => invalid_name(path).unwrap_or_else(|| Needs::ADMIN.denial()),
             Self::EmptyResult => Failure::usage(EMPTY_RESULT),
             Self::OpenEntryDropped => open_entry_dropped(),
             Self::OpenEntryMayBeDropped => {

@@ -10,6 +10,7 @@ mod dry_runs;
 #[cfg(unix)]
 mod joined_exports;
 mod keeper_counters;
+mod keeper_names;
 #[cfg(unix)]
 mod migration;
 mod moving;
