@@ -54,7 +54,7 @@ fn commands_that_read_continue_behind_an_invalid_name() {
         assert!(printed.contains(later_node), "{line}: {printed}");
     }
     run_with_report(&zk, "ephemerals /t");
-    zk.run("diff /t /empty").exits_with(exit::CONFLICT, "- /a\n- /z\n", &["the name is not valid"]);
+    zk.run("diff /t /empty").exits_with(exit::CONFLICT, "- /a \"\"\n- /z \"\"\n", &["the name is not valid"]);
 }
 
 #[test]
