@@ -9,6 +9,8 @@ mod backups;
 mod dry_runs;
 #[cfg(unix)]
 mod joined_exports;
+mod keeper_counters;
+mod keeper_names;
 #[cfg(unix)]
 mod migration;
 mod moving;
