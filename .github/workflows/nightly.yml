@@ -13,7 +13,8 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - rotation scenarios old-servers kerberos aws-lc-rs comparison
+          - rotation scenarios kerberos aws-lc-rs comparison
+          - old-servers keeper
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
           - blocked-runtime losses slow-leader soak chaos

@@ -3,14 +3,7 @@
 //!
 //! `.ci/examples` builds those programs into the folder of this one, and runs it.
 
-use std::{
-    env,
-    io::{BufRead, BufReader},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::mpsc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use zk_blocking::{
     Wait,
@@ -18,9 +11,7 @@ use zk_blocking::{
     recipes::{Change, update},
 };
 use zk_testing::TestServer;
-
-/// The longest wait for any step. A step takes a few seconds; the rest is for a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use zk_tests::program::{Program, wait_until};
 
 /// How long a restarting server refuses connections.
 const DOWNTIME: Duration = Duration::from_millis(300);
@@ -51,7 +42,7 @@ fn main() {
 
 fn live_config(server: &TestServer) {
     let settings = |rate| format!(r#"Settings {{ requests_per_second: {rate}, log_level: "info" }}"#);
-    let program = Program::start(server, "live_config", &[]);
+    let program = Program::start(server.address(), "live_config", &[]);
     program.wait_for_line(&settings(100));
 
     for (rate, fault) in (1..).zip(Fault::ALL) {
@@ -62,12 +53,12 @@ fn live_config(server: &TestServer) {
 }
 
 fn peers(server: &TestServer) {
-    let anna = Program::start(server, "peers", &["anna", "a:80"]);
+    let anna = Program::start(server.address(), "peers", &["anna", "a:80"]);
     anna.wait_for_line(r#"[("anna", b"a:80")]"#);
 
     for ((id, signal), fault) in [("bert", "INT"), ("cleo", "TERM")].into_iter().zip(Fault::ALL) {
         fault.inject(server);
-        let newcomer = Program::start(server, "peers", &[id, "b:80"]);
+        let newcomer = Program::start(server.address(), "peers", &[id, "b:80"]);
         let both = format!(r#"[("anna", b"a:80"), ("{id}", b"b:80")]"#);
         anna.wait_for_line(&both);
         newcomer.wait_for_line(&both);
@@ -79,7 +70,7 @@ fn peers(server: &TestServer) {
 }
 
 fn create_or_update(server: &TestServer) {
-    let start = |text| Program::start(server, "create_or_update", &["/search/motd", text]);
+    let start = |text| Program::start(server.address(), "create_or_update", &["/search/motd", text]);
     assert!(start("created").wait_for_exit().success());
     assert_eq!(read(server, "/search/motd"), b"created");
 
@@ -96,7 +87,7 @@ fn create_or_update(server: &TestServer) {
 }
 
 fn counter(server: &TestServer) {
-    let start = || Program::start(server, "counter", &[]);
+    let start = || Program::start(server.address(), "counter", &[]);
     let count = || i64::from_be_bytes(read(server, "/search/runs").try_into().unwrap());
     // As a container, this parent could be deleted. The reply that the server swallows would then
     // be that of a failed write.
@@ -124,10 +115,10 @@ fn counter(server: &TestServer) {
 
 fn leader(server: &TestServer) {
     let candidates = || server.children("/search/leader").unwrap_or_default().len();
-    let first = Program::start(server, "leader", &[]);
+    let first = Program::start(server.address(), "leader", &[]);
     first.wait_for_line("working");
     let first_session = server.sessions()[0].id;
-    let second = Program::start(server, "leader", &[]);
+    let second = Program::start(server.address(), "leader", &[]);
     wait_until("both are candidates", || candidates() == 2);
 
     Fault::Restart.inject(server);
@@ -152,7 +143,7 @@ fn leader(server: &TestServer) {
 }
 
 fn children(server: &TestServer) {
-    let program = Program::start(server, "children", &["/jobs"]);
+    let program = Program::start(server.address(), "children", &["/jobs"]);
     program.wait_for_line("[]");
 
     Fault::Restart.inject(server);
@@ -164,7 +155,7 @@ fn children(server: &TestServer) {
     program.wait_for_line(r#"[("a", b"1"), ("b", b"2")]"#);
 
     create_unreadable(server, "/jobs/c");
-    Program::start(server, "children", &["/jobs"]).wait_for_line("cannot read /jobs/c");
+    Program::start(server.address(), "children", &["/jobs"]).wait_for_line("cannot read /jobs/c");
 }
 
 fn locked_update(server: &TestServer) {
@@ -173,7 +164,7 @@ fn locked_update(server: &TestServer) {
         write(server, path, "0");
     }
     let writes = || server.get(paths[0]).unwrap().1.version;
-    let programs = [(); 2].map(|()| Program::start(server, "locked_update", &[]));
+    let programs = [(); 2].map(|()| Program::start(server.address(), "locked_update", &[]));
 
     for fault in Fault::ALL {
         programs.iter().for_each(|program| program.wait_for_line("wrote"));
@@ -200,7 +191,7 @@ fn locked_update(server: &TestServer) {
 }
 
 fn brokers(server: &TestServer) {
-    let start = || Program::start(server, "brokers", &[]);
+    let start = || Program::start(server.address(), "brokers", &[]);
     start().wait_for_line(r#"Error: getData "/brokers/ids": no such node"#);
     write(server, "/brokers/ids/1", r#"{"endpoints":["SSL://b1:9093"],"host":null,"port":-1,"version":5}"#);
     write(server, "/brokers/ids/2", r#"{"endpoints":7}"#);
@@ -228,7 +219,7 @@ fn brokers(server: &TestServer) {
 fn once_per_period(server: &TestServer) {
     for (signal, fault) in ["INT", "TERM"].into_iter().zip(Fault::ALL) {
         write(server, "/search/report", "10 begun by 7");
-        let program = Program::start(server, "once_per_period", &[]);
+        let program = Program::start(server.address(), "once_per_period", &[]);
         program.wait_for_line("left unfinished: 10");
         let record = || server.get("/search/report").unwrap().1.version;
         wait_until("the period is recorded", || !read(server, "/search/report").starts_with(b"10 "));
@@ -261,99 +252,6 @@ impl Fault {
             }
             Self::Expiry => server.expire_sessions(),
         }
-    }
-}
-
-/// A running example. Dropping it kills the process.
-struct Program {
-    name: &'static str,
-    process: Child,
-    /// The lines of its standard output and standard error, without the client's log.
-    lines: mpsc::Receiver<String>,
-}
-
-impl Program {
-    /// Starts the program, and waits until its subscriber has logged the connection.
-    fn start(server: &TestServer, name: &'static str, args: &[&str]) -> Self {
-        let mut command = Command::new(env::current_exe().unwrap().with_file_name(name));
-        command.args(args).env("ZK_SERVERS", server.connect_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = command.spawn().expect("`.ci/examples` has built the program");
-        let (sender, lines) = mpsc::channel();
-        let (log_sender, log) = mpsc::channel();
-        forward_lines(BufReader::new(process.stdout.take().unwrap()), sender.clone(), log_sender.clone());
-        forward_lines(BufReader::new(process.stderr.take().unwrap()), sender, log_sender);
-        let program = Self { name, process, lines };
-        assert!(log.recv_timeout(TIMEOUT).is_ok(), "{name} logs nothing");
-        program
-    }
-
-    /// Skips lines until one begins with `start`.
-    #[track_caller]
-    fn wait_for_line(&self, start: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        let mut skipped = Vec::new();
-        while let Ok(line) = self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            if line.starts_with(start) {
-                return;
-            }
-            skipped.push(line);
-        }
-        panic!("{} was to print {start}, but printed {skipped:#?}", self.name);
-    }
-
-    /// Skips the lines that have arrived so far.
-    fn skip_lines(&self) {
-        self.lines.try_iter().for_each(drop);
-    }
-
-    #[track_caller]
-    fn assert_no_new_line(&self) {
-        assert_eq!(self.lines.try_recv(), Err(mpsc::TryRecvError::Empty), "{} was to wait in silence", self.name);
-    }
-
-    #[track_caller]
-    fn assert_is_running(&mut self) {
-        assert_eq!(self.process.try_wait().unwrap(), None, "{} was to wait for its reply", self.name);
-    }
-
-    #[track_caller]
-    fn wait_for_exit(&mut self) -> ExitStatus {
-        wait_until("the program exits", || self.process.try_wait().unwrap().is_some());
-        self.process.wait().unwrap()
-    }
-
-    /// Sends a signal, and asserts that the program exits with success.
-    #[track_caller]
-    fn stop(mut self, signal: &str) {
-        let command = format!("kill -{signal} {}", self.process.id());
-        assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success());
-        assert!(self.wait_for_exit().success(), "{} was to exit with success", self.name);
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
-    }
-}
-
-fn forward_lines(output: impl BufRead + Send + 'static, lines: mpsc::Sender<String>, log: mpsc::Sender<String>) {
-    thread::spawn(move || {
-        for line in output.lines().map_while(Result::ok) {
-            let is_log = line.contains(" INFO") || line.contains(" WARN");
-            let sender = if is_log { &log } else { &lines };
-            _ = sender.send(line);
-        }
-    });
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -37,6 +37,7 @@ pub mod upgrades;
 
 use std::{env, error::Error, process::ExitCode};
 
+pub use self::client_process::run_rounds_through;
 use self::plan::{HELP, Plan};
 
 /// The number of nodes that all clients read and overwrite, called *registers*.

@@ -24,6 +24,7 @@ use zk_testing::sim::Rng;
 
 pub(crate) use adapter::Adapter;
 pub(crate) use rounds::recipes;
+pub use rounds::run_rounds_through;
 
 use crate::chaos::history::Record;
 use adapter::AdapterRuntime;

@@ -16,7 +16,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use zk_proto::recipes::delete_recursive;
+use smol::lock::Barrier;
+use zk_proto::{client::Client, recipes::delete_recursive};
 use zk_testing::sim::Rng;
 
 use super::Writes;
@@ -24,7 +25,7 @@ use super::recorded_client::RecordedClient;
 use super::tasks::Task;
 use crate::chaos::ROUNDS;
 use crate::chaos::history::{Call, Outcome, Returned};
-use round::{Failure, Round, Verdict};
+use round::{Failure, Linger, Round, Verdict};
 
 type Script = for<'a> fn(&'a Round) -> Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
 
@@ -81,7 +82,7 @@ async fn run_rounds(
         let [actor, witness] = &clients;
         let id = actor.next_op_id();
         let root = format!("{ROUNDS}/{id}");
-        let round = Round::new(&actor.zk, &witness.zk, &root, writes, rng.millis(3_000, 5_000));
+        let round = Round::new(&actor.zk, &witness.zk, &root, writes, Linger::For(rng.millis(3_000, 5_000)));
         actor.record_start(id, None, Call::Round { recipe: recipe.to_owned() });
         let outcome = match script(&round).await {
             Ok(()) => Outcome::Done(Returned::Nothing),
@@ -97,6 +98,47 @@ async fn run_rounds(
         actor.pause(rng.millis(50, 250)).await;
         clients.reverse();
     }
+}
+
+/// Runs one round of each kind below `root`, on tokio and on a server without containers and TTL
+/// nodes. Awaits `fault` while all of them linger. Returns the recipes whose rounds were
+/// interrupted.
+///
+/// # Panics
+///
+/// If a round finds a broken guarantee.
+pub async fn run_rounds_through(
+    [actor, witness]: [&Client; 2],
+    root: &str,
+    fault: impl Future<Output = ()>,
+) -> Vec<&'static str> {
+    let barrier = Arc::new(Barrier::new(SCRIPTS.len() + 1));
+    let mut rounds = tokio::task::JoinSet::new();
+    for (number, &(recipe, script)) in SCRIPTS.iter().enumerate() {
+        let linger = Linger::Around(barrier.clone());
+        let round = Round::new(actor, witness, &format!("{root}/{number}"), Writes::CompatibleWith34, linger);
+        rounds.spawn(async move { (recipe, script(&round).await) });
+    }
+    let inject = async {
+        barrier.wait().await;
+        fault.await;
+        barrier.wait().await;
+    };
+    let collect = async {
+        let mut interrupted = Vec::new();
+        while let Some(ended) = rounds.join_next().await {
+            match ended.expect("a round does not panic") {
+                (recipe, Ok(())) => println!("{root}: {recipe} has passed"),
+                (recipe, Err(Failure::Interrupted(why))) => {
+                    println!("{root}: {recipe} was interrupted: {why}");
+                    interrupted.push(recipe);
+                }
+                (recipe, Err(Failure::Wrong(what))) => panic!("{root}: {recipe}: {what}"),
+            }
+        }
+        interrupted
+    };
+    tokio::join!(inject, collect).1
 }
 
 #[test]

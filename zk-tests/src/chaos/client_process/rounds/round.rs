@@ -1,8 +1,10 @@
 //! What the script of a round works with, and how it fails.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
+use smol::lock::Barrier;
 use zk_proto::{
     client::{Call, Client, Error},
     code::ErrorCode,
@@ -23,6 +25,13 @@ pub(super) enum Failure {
     Wrong(String),
 }
 
+/// How a round lingers between the actor's write and the witness's check.
+pub(super) enum Linger {
+    For(Duration),
+    /// Waits at this barrier twice: before a fault, and after it.
+    Around(Arc<Barrier>),
+}
+
 pub(super) struct Round {
     pub(super) actor: Client,
     pub(super) witness: Client,
@@ -31,18 +40,18 @@ pub(super) struct Round {
     pub(super) writes: Writes,
     /// The node that a holder creates, beside `path`.
     proof: String,
-    linger_time: Duration,
+    linger: Linger,
 }
 
 impl Round {
-    pub(super) fn new(actor: &Client, witness: &Client, root: &str, writes: Writes, linger_time: Duration) -> Self {
+    pub(super) fn new(actor: &Client, witness: &Client, root: &str, writes: Writes, linger: Linger) -> Self {
         Self {
             actor: actor.clone(),
             witness: witness.clone(),
             path: format!("{root}/recipe"),
             writes,
             proof: format!("{root}/proof"),
-            linger_time,
+            linger,
         }
     }
 
@@ -50,9 +59,15 @@ impl Round {
         format!("{}/{name}", self.path)
     }
 
-    /// Waits for some seconds. Afterwards, the witness reads all writes that were acknowledged.
+    /// Leaves time for a fault. Afterwards, the witness reads all writes that were acknowledged.
     pub(super) async fn linger(&self) -> Verdict {
-        self.actor.sleep(self.linger_time).await?;
+        match &self.linger {
+            Linger::For(time) => self.actor.sleep(*time).await?,
+            Linger::Around(fault) => {
+                fault.wait().await;
+                fault.wait().await;
+            }
+        }
         Ok(self.witness.quorum_sync().await?)
     }
 
