@@ -13,10 +13,10 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - rotation scenarios old-servers kerberos aws-lc-rs comparison
+          - daily-seeds scenarios old-servers kerberos aws-lc-rs against-java
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
-          - blocked-runtime losses slow-leader soak chaos
+          - long-client-tests losses slow-leader soak chaos
           - bursts prometheus backups credentials upgrades
           - windows 32-bit
           - fuzz
