@@ -8,13 +8,10 @@ use std::{
     process::{self, Command},
 };
 
+use zk_blocking::Wait;
 use zk_testing::{TestServer, ensemble::skip};
 
-// Cargo cannot link a test against an example, so this includes its source.
-#[path = "../../examples/ping_pong.rs"]
-#[expect(dead_code, reason = "the test calls `ping_pong` directly, so `main` is unused")]
-mod ping_pong;
-
+const WARM_UP_REQUESTS: usize = 1000;
 const REQUESTS: usize = 10_000;
 
 /// The shortest interval at which the background thread checks whether it must drive the client
@@ -42,7 +39,7 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
     }
     let mut failed_attempts = Vec::new();
     for _ in 0..ATTEMPTS {
-        let calls = count_calls(&trace_ping_pong());
+        let calls = count_calls(&trace_requests());
         if has_no_overhead(&calls) {
             return;
         }
@@ -72,13 +69,21 @@ fn has_no_overhead(calls: &Calls) -> bool {
 #[test]
 #[ignore = "the other test runs this under strace"]
 fn traced_child() {
-    if let Ok(servers) = env::var(SERVERS) {
-        ping_pong::ping_pong(&servers, REQUESTS as u32).unwrap();
-    }
+    let Ok(servers) = env::var(SERVERS) else { return };
+    let client = zk_blocking::connect(&servers).unwrap();
+    let read = |count: usize| {
+        for _ in 0..count {
+            client.exists("/").wait().unwrap();
+        }
+    };
+    read(WARM_UP_REQUESTS);
+    println!("begin");
+    read(REQUESTS);
+    println!("end");
 }
 
-/// Runs the example under strace, and returns the trace of all its threads.
-fn trace_ping_pong() -> String {
+/// Runs `traced_child` under strace, and returns the trace of all its threads.
+fn trace_requests() -> String {
     let server = TestServer::start().unwrap();
     let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));
 
@@ -96,7 +101,7 @@ fn trace_ping_pong() -> String {
     lines
 }
 
-/// Counts the system calls between the example's output lines `begin` and `end`.
+/// Counts the system calls between the child's output lines `begin` and `end`.
 fn count_calls(trace: &str) -> Calls {
     let marked = trace.lines().skip_while(|line| !line.contains(r#""begin\n""#)).skip(1);
     let marked = marked.take_while(|line| !line.contains(r#""end\n""#));

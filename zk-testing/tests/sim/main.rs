@@ -1,4 +1,4 @@
-//! Simulated runs with faults: a fixed range of seeds, and a range that `ZK_TEST_ROTATION` moves.
+//! Simulated runs with faults, on fixed ranges of seeds.
 
 #[path = "../../examples/simulate/args.rs"]
 mod args;

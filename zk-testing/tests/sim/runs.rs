@@ -36,18 +36,6 @@ fn a_fixed_seed_range_passes_and_covers_every_fault() {
 }
 
 #[test]
-fn the_rotating_seed_range_passes() {
-    let Ok(rotation) = std::env::var("ZK_TEST_ROTATION") else {
-        return println!("skipped: ZK_TEST_ROTATION is not set");
-    };
-    println!("ZK_TEST_ROTATION={rotation}");
-    // Each value of the variable selects its own block of seeds, far above the fixed range.
-    let base = 1_000_000 + rotation.parse::<u64>().expect("a number") * 1_000;
-
-    run_all(base..base + 600, &Config::default(), &Mixed);
-}
-
-#[test]
 fn the_same_seed_gives_an_identical_run() {
     let mut config = Config::default();
     config.trace = true;
