@@ -68,7 +68,41 @@ Exit codes:
   8  import has written all nodes, but has skipped a sequence counter
 lock and elect return the exit code of their command, and have further ones: see their help.
 An interrupted command closes its session and then ends by the signal, which shells show as 130 \
-(Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.";
+(Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.
+
+--auth and --auth-file override ZK_AUTH, and an --auth after the command's name overrides every \
+--auth before the name. The file of --auth-file must contain credentials.
+
+The options for PEM files also accept PEM text instead of a file name. If a variable or the \
+properties name only tcp:// servers, --tls and --tls-ca would have no effect, so they cause an \
+error.
+
+A trust store in the properties of --client-config turns on --tls-accept-common-name, unless an \
+option or a variable overrides that store. With Kafka's zookeeper.set.acl=true, all clients may \
+read new nodes, and only their creator may change them. Only the creator may read the nodes in \
+which Kafka keeps secrets. For create, multi and copies without ACLs, that also holds if not all \
+clients may read the nearest existing ancestor.
+
+Pipes can be read only once. That is enough for --auth-file. But zk reads the following files \
+again, and refuses an empty pipe, so use regular files for them:
+  - Java's files are read again for a line of \"zk shell\" that has its own
+    credentials or TLS options.
+  - TLS certificates, keys and password files are read again for each
+    additional session. \"zk doctor\" and --other open additional sessions, and
+    so does a line of the shell that has its own servers, credentials or TLS
+    options.
+
+zk refuses input beyond these limits. For compressed input, they apply to the unpacked size:
+  - the data of a node (create, set, edit, upload): --max-size; with --gzip,
+    64 MiB before packing
+  - a file of \"zk export\": none for the file; for the JSON of one node, six
+    times --max-size plus 1 MiB
+  - exports of other programs, multi, \"rm -\", a line of \"zk shell\":
+    256 MiB, and a million words in a line; the operations of multi must fit
+    --max-size
+  - --auth-file: 1 MiB
+
+A named pipe must get a writer within 10 s. upload, log and snapshot take only regular files.";
 
 /// Gives `zk` the help that `zk -h` prints.
 pub(crate) fn short(zk: Command) -> Command {

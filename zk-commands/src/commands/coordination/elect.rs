@@ -23,6 +23,9 @@ use crate::{
 /// Take part in an election, and run a command while leading
 ///
 /// When the command ends, the next candidate leads.
+///
+/// zk joins the elections of Curator's LeaderLatch, or, with --layout, of Curator's LeaderSelector
+/// or kazoo's Election.
 #[derive(Args, Debug)]
 #[command(after_help = RUN_HELP, after_long_help = format!("{RUN_HELP}\n\n{RUN_DETAILS}"))]
 pub(crate) struct Elect {
