@@ -35,6 +35,21 @@ use crate::session::WatchedEvent;
 ///
 /// Both kinds survive a disconnect. Both end with the session, and then yield a [`WatchEnd`] as
 /// their last item. A watcher keeps the session open.
+///
+/// # The cooperative budget
+///
+/// With `zk-tokio`, each item spends a unit of the task's cooperative budget, as do the events of
+/// recipes. So with over 128 items ready, a stream is pending now and then. That has these effects:
+///
+/// * Code that drains a stream until it is pending, as with `futures::poll!`, stops early.
+///   `now_or_never` gets all items of the stream itself, but not behind `select_all`.
+/// * A short `timeout` around `next()` can fire, if other tasks run for that long.
+/// * In a `biased` select, a later branch can overtake the stream, for example behind a `filter`.
+/// * Inside a task, another executor's `block_on` never renews the budget. After 128 events in such
+///   a call, tokio's locks, channels and timers hang in it. Wrap the call in `block_in_place`.
+///
+/// To avoid the first three, wrap the code in `tokio::task::unconstrained`. It then never yields to
+/// the client or to other tasks while items are ready, so keep it short.
 #[doc(alias = "OneshotWatcher", alias = "PersistentWatcher")]
 #[must_use = "dropping it removes the watch from the server"]
 pub struct Watcher {

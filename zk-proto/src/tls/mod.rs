@@ -39,6 +39,12 @@
 //! ZooKeeper requires a client certificate by default (`ssl.clientAuth=need`), and gives the client
 //! the id `x509:<subject>`.
 //!
+//! # Supported keys
+//!
+//! The supported key types are RSA, ECDSA on the curves P-256 and P-384, and Ed25519. With `ring`,
+//! ECDSA signatures must use SHA-256 or SHA-384. The server's certificate must be X.509 version 3.
+//! The client's certificate may also be version 1.
+//!
 //! # Key stores
 //!
 //! With the feature `tls-stores`, the builder reads the files that Java programs use: `KeyStore`

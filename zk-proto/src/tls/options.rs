@@ -166,6 +166,8 @@ impl TlsBuilder {
     ///   file to renew it.
     /// * A root that the server does not send is not checked, so keep intermediates out of the
     ///   roots.
+    ///
+    /// The server's chain may have at most 32 intermediate certificates.
     pub fn revocations_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.crls.push(Input::File(path.into()));
         self

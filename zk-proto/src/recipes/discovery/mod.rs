@@ -181,6 +181,8 @@ impl Discovery {
 
     /// Leaves the field `enabled` out of the JSON, because Curator's clients before 4.0 fail on
     /// that field. Other clients then treat every instance as enabled.
+    ///
+    /// Curator itself writes the field only with `JsonInstanceSerializer(class, false)`.
     pub fn without_enabled(mut self) -> Self {
         self.format = Format::LegacyFields;
         self

@@ -109,6 +109,10 @@ const TOUCH: &str = "touch";
 ///
 /// As in Curator's `PersistentNode`, the node is at the given path. A protected node is named
 /// `_c_<uuid>-name`. The name of a sequential node ends with ten digits.
+///
+/// `KeptNode` and Curator's `PersistentNode` can maintain a node at the same path. The one that
+/// starts later waits until the other has deleted the node, and then creates it again. If Curator
+/// starts later, it also overwrites the node's data once, and `KeptNode` restores the data.
 #[doc(alias = "PersistentNode", alias = "PersistentEphemeralNode")]
 #[doc(alias = "PersistentTtlNode")]
 #[derive(Clone)]

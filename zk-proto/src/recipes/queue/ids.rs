@@ -39,6 +39,8 @@ use crate::{
 ///
 /// Entries are named `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/`
 /// or `|` in an id is stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
+///
+/// Curator's `remove` expects an id as it is written in the node's name, with `_` for `/`.
 #[doc(alias = "DistributedIdQueue")]
 #[derive(Clone, Debug)]
 pub struct IdQueue(WorkQueue);

@@ -91,6 +91,23 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 /// operations and paths of each run with those of the first, repeats the first run at the end, and
 /// fails on a difference.
 ///
+/// # What it cannot find
+///
+/// `explore` does not find bugs that depend on:
+///
+/// * **More faults than it injects.** Two faults in one run need `pairs`, and no run has three.
+/// * **An outage of a few seconds that the session survives.** Test this case manually, with
+///   `refuse_connections`.
+/// * **A different order of tasks,** unless a delayed request, reply or event causes that order.
+/// * **A crash or pause between two steps that have no request between them.**
+/// * **Cleanup outside ZooKeeper that a killed process would skip.** A simulated crash runs
+///   destructors.
+/// * **A server that catches up gradually.** The fault `lagging` hides either all recent changes
+///   from a read, or only the newest one.
+/// * **A disconnect that loses the replies to several applied writes.**
+/// * **A write that is still in flight after its process has crashed and restarted.**
+/// * **An operator's actions,** such as deleting nodes, changing ACLs or restoring a backup.
+///
 /// # Panics
 ///
 /// Panics with a report as soon as a run fails or differs, if the test has no request that a fault

@@ -1,4 +1,4 @@
-#![doc = include_str!("../programs.md")]
+//! The sources of the [longer programs](crate::guide::everyday_tasks#longer-programs).
 
 /// Makes a module that shows the example program of the same name. rustdoc compiles the program if
 /// the features that it needs are on.
