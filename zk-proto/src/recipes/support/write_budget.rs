@@ -4,6 +4,10 @@
 //! last 500 transactions in its heap, and 500 batches of 512 KiB are 250 MiB. So the client follows
 //! large batches with *padding*: tiny transactions without effect, which push older ones out of
 //! those 500. With seven after each such batch, the average is 64 KiB, and the total 31 MiB.
+//!
+//! The server keeps several copies of each of those transactions. A batch is still that large,
+//! because smaller ones would each cost a round trip. Sending some writes as single requests, in
+//! place of padding, would reorder them when the server throttles one.
 
 use std::sync::Arc;
 

@@ -12,6 +12,23 @@
 //!
 //! A server closes a handshake without a response if it has no leader, or if it is *behind*: its
 //! last zxid is older than the session's. Only a probe tells these apart.
+//!
+//! # Confirming a rejection
+//!
+//! When an ensemble was wiped or restored from an old backup, every server stays behind, and the
+//! client must notice (ZOOKEEPER-832, ZOOKEEPER-4508). Counting closed handshakes is not enough,
+//! because an ensemble that was down for a long time resumes every session when it comes back.
+//!
+//! So after three rounds over the server list, and at least a session timeout, the session sends
+//! each server the four-letter word `srvr`. If every server serves clients and is behind, the
+//! session ends as `End::Rejected`. A server that is down or does not answer proves nothing,
+//! because it may have the data. The session then keeps trying, until `give_up_after` if that is
+//! set.
+//!
+//! If the list has only one name, the session asks each of its addresses. If an address accepts no
+//! connection, the session asks the next address instead, and does not wait for the first. It
+//! cannot tell a server that is down from an unused IPv6 address, which would never answer. So
+//! behind one name, a server that is down does not prevent a rejection.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;

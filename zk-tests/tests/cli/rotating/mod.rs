@@ -9,6 +9,11 @@
 //! require that their checks then fail. They show that each check of the page fails where it
 //! should, for example with `skipACL`, with another `digestAlg`, or if only some servers accept a
 //! certificate.
+//!
+//! `.ci/nightly credentials` takes the commands and settings from the page, and applies them to a
+//! real standalone server. Meanwhile, two clients use a lock, an election, discovery and a work
+//! queue. No call may be refused. Afterwards, neither an anonymous client nor the old identity may
+//! read any node of the tree. The stage does not close the server's plain port.
 
 mod failing_checks;
 mod fleet;
