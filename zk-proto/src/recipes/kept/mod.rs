@@ -85,7 +85,8 @@ const TOUCH: &str = "touch";
 ///   [`Kept::retry`], new data or a new connection
 /// * **reply lost**: checks the node, and resends the write only if it had no effect
 /// * **the parent's sequence counter is exhausted**: cannot create a sequential node, and reports
-///   `Failed` with `NodeExists`
+///   `Failed` with `NodeExists`, while another node with its prefix exists. A
+///   [`protected`](Self::protected) node is not affected
 /// * **the parent of a sequential node is deleted**: creates both again, and the node keeps its
 ///   number. When the new counter reaches that number, further nodes of the same name fail with
 ///   `NodeExists`, unless they are [`protected`](Self::protected)

@@ -5,7 +5,7 @@
 //! large batches with *padding*: tiny transactions without effect, which push older ones out of
 //! those 500. With seven after each such batch, the average is 64 KiB, and the total 31 MiB.
 //!
-//! The server keeps several copies of each of those transactions. A batch is still that large,
+//! The server keeps several copies of each of those transactions. A batch still has up to 512 KiB,
 //! because smaller ones would each cost a round trip. Sending some writes as single requests, in
 //! place of padding, would reorder them when the server throttles one.
 

@@ -16,6 +16,12 @@
 //! `Queue::take` needs its receipt until the caller has the item, so the session leaves that
 //! receipt alone. The take calls `delete_receipt_early` later.
 //!
+//! A resent put or take keeps its receipt too, so that the first copy of the write fails if it
+//! arrives late.
+//!
+//! The session also deletes receipts early when it has lost count of its ephemeral nodes. At most
+//! about 1,024 writes with a receipt are in flight.
+//!
 //! `docs/decisions/0020-the-session-deletes-receipts-early.md` describes the trade-offs.
 
 use bytes::Bytes;

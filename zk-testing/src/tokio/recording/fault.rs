@@ -14,6 +14,8 @@ use std::fmt;
 ///
 /// Requests that the library sends on a timer count as heartbeats. These are the periodic reads of
 /// recipes, and the `sync` of a client that holds a lock or another guard.
+///
+/// The names of runs spell a fault in lower case, as in `lost` or `late-commit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
