@@ -171,6 +171,11 @@ impl Io for AsyncStdIo {
     }
 }
 
+/// Returns the end of a read pause. The timers of other systems than Linux can be much coarser.
+pub(crate) fn next_tick(_: &impl Io, now: Instant) -> Option<Instant> {
+    cfg!(target_os = "linux").then(|| now + Duration::from_millis(1))
+}
+
 /// Appends the available bytes to `input`, up to its spare capacity.
 pub(crate) fn read_into(
     stream: &mut (impl Read + Unpin),

@@ -293,8 +293,9 @@ impl Runtime for AsyncStd {
         seed
     }
 
-    fn start(&self, driver: Driver) {
-        async_std::task::spawn(drive(driver));
+    fn start(&self, mut driver: Driver) {
+        let io = AsyncStdIo::for_driver(&mut driver);
+        async_std::task::spawn(zk_proto::client::drive_with_read_pause(driver, io, io::next_tick));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
@@ -309,7 +310,7 @@ impl DedicatedThread for AsyncStd {
         let io = AsyncStdIo::for_driver(&mut driver);
         // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
         // need not yield.
-        async_std::task::block_on(zk_proto::client::drive(driver, OwnThread(io)));
+        async_std::task::block_on(zk_proto::client::drive_with_read_pause(driver, OwnThread(io), io::next_tick));
     }
 }
 

@@ -293,7 +293,9 @@ impl Runtime for Blocking {
     }
 
     fn start(&self, driver: Driver) {
-        client_thread::ClientThread::start(driver, |driver, io| Box::pin(zk_proto::client::drive(driver, io)));
+        client_thread::ClientThread::start(driver, |driver, io| {
+            Box::pin(zk_proto::client::drive_with_read_pause(driver, io, io::next_tick))
+        });
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
