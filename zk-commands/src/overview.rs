@@ -81,7 +81,7 @@ A trust store in the properties of --client-config turns on --tls-accept-common-
 option or a variable overrides that store. With Kafka's zookeeper.set.acl=true, all clients may \
 read new nodes, and only their creator may change them. Only the creator may read the nodes in \
 which Kafka keeps secrets. For create, multi and copies without ACLs, the same goes for a new node \
-whose nearest existing ancestor not all clients may read.
+if not all clients may read its nearest existing ancestor.
 
 Pipes can be read only once. That is enough for --auth-file. But zk reads the following files \
 again, and refuses an empty pipe, so use regular files for them:
