@@ -17,9 +17,10 @@ const EXPORT_FAILED: &str = "an error message";
 #[test]
 fn the_joined_exports_of_each_release_are_imported() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");
-    for release in
-        ["b406eb0", "6a56e9e", "ad585795", "acb670b1", "cbbb3e25", "f82d07eb", "04cd2c54", "c7b03723", "4deefee5"]
-    {
+    for release in [
+        "b406eb0", "6a56e9e", "ad585795", "acb670b1", "cbbb3e25", "f82d07eb", "04cd2c54", "a0308f89", "be501d07",
+        "c1c7c30f", "c7b03723", "4deefee5",
+    ] {
         // Each release exported twice: to a file without `--acl`, and to a terminal with `--acl`.
         // Without that option, `/t/protected` is imported with the default ACL.
         for (output, acl) in [("file", "world:anyone:cdrwa"), ("terminal", "world:anyone:ra")] {
