@@ -136,7 +136,7 @@ fn warn_of_refusals(session: &Session, searches: &[CounterSearch]) {
     let path = session.client.root().to_client(server_path).unwrap_or(server_path);
     warn_once(format_args!(
         "{path}: the counter may stay too low: on ClickHouse Keeper, measuring it takes a create, which is refused \
-         ({error}){}",
+         ({error}); run the command again when it is allowed{}",
         and_others(refusals.count())
     ));
 }

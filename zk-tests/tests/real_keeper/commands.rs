@@ -52,14 +52,19 @@ fn lock_stops_its_command_when_the_connection_ends() {
 
     for fault in Fault::ALL {
         let mut holder = zk.command(&format!("lock /{fault:?} -- /bin/cat")).spawn().unwrap();
-        writeln!(holder.stdin.as_ref().unwrap(), "running").unwrap();
+        let mut input = holder.stdin.take().unwrap();
+        writeln!(input, "running").unwrap();
         assert_eq!(BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap(), "running");
 
         keeper.inject(fault);
 
         wait_until("zk exits", || holder.try_wait().unwrap().is_some());
+        wait_until("the command no longer reads its input", || writeln!(input).is_err());
         let output = holder.wait_with_output().unwrap();
-        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("lost"), "{output:?}");
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("lock lost"),
+            "{output:?}"
+        );
     }
 }
 

@@ -4,8 +4,8 @@
 //! reply shows whether an earlier operation was refused. A client cannot evaluate ACLs itself: it
 //! knows neither its address as the server sees it, nor how each scheme matches ids.
 //!
-//! A trial changes no node and fires no watch. It uses up a zxid, and a few bytes of the
-//! transaction log for each operation.
+//! A trial changes no node and fires no watch, except on a Keeper without the fix ClickHouse#79247.
+//! It uses up a zxid, and some space in the transaction log for each operation.
 
 use zk_proto::{
     client::{Error, ResponseFuture},

@@ -88,6 +88,27 @@ fn a_mirror_warns_if_it_may_not_measure_a_counter() {
 }
 
 #[test]
+fn a_following_mirror_measures_unchanged_counters_only_once() {
+    const PARENTS: u64 = 50;
+    let server = TestServer::builder().version(Version::Keeper26).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.ok("create /old");
+    let used_parents: Vec<_> =
+        (0..PARENTS).map(|n| format!("create /old/{n}\ncreate /old/{n}/a\ndelete /old/{n}/a\n")).collect();
+    zk.run_with_stdin("multi", used_parents.concat()).ok();
+    let mut live_mirror = zk.start("mirror /old /new --follow");
+    live_mirror.wait_for_stderr("following");
+    let before = server.requests()[&OpCode::Multi];
+
+    zk.ok("set /old changed");
+    zk.ok("wait /new --data changed --timeout 30s");
+
+    assert!(server.requests()[&OpCode::Multi] - before < PARENTS);
+    live_mirror.signal("INT");
+    live_mirror.wait_for_exit();
+}
+
+#[test]
 fn a_counter_on_zookeeper_is_not_measured() {
     let (server, zk) = in_memory();
     for path in ["/old", "/new"] {
