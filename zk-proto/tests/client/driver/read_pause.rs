@@ -128,7 +128,7 @@ fn the_round_trip_to_a_distant_server_does_not_count_as_a_wait() {
 fn batched_reads_count_as_one_request() {
     let mut pipeline = Pipeline::new(pausing(builder()), 0, Duration::ZERO);
     let client = pipeline.driven.client.with_small_nodes(64 << 10);
-    let read_many = || (0..500).map(|_| client.get_data("/").send()).collect::<Vec<_>>();
+    let read_many = || (0..500).map(|n| client.get_data(&format!("/{n}")).send()).collect::<Vec<_>>();
     // The first batch shows that the server supports batches.
     let _first = read_many();
     pipeline.driven.run_until_idle();
