@@ -40,6 +40,8 @@ const LAST_ACK_OFFSET: usize = 56;
 /// # Errors
 ///
 /// When the kernel does not know the socket, or cannot answer.
+// Inlined into the driver's loop, the buffer would cost each client's thread a page of stack.
+#[inline(never)]
 pub fn ask_inet_diag(mut netlink: impl Read + Write, local: SocketAddr, peer: SocketAddr) -> io::Result<Delivery> {
     netlink.write_all(&request(local, peer))?;
     // The answer has some 400 bytes.
