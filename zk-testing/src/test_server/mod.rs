@@ -25,7 +25,7 @@
 //!
 //! # Capacity
 //!
-//! Measured by `cargo run --release -p zk-tests --example measure`, over the loopback interface,
+//! Measured in 0.1.0 by `cargo run --release -p zk-tests --example measure`, on loopback,
 //! with one virtual processor for the server and one for the client:
 //!
 //! | | time | memory of the process |
