@@ -44,7 +44,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
 
     let measured = measure_rounds(&libraries, &events, options, machine)?;
     let table = report::table(options.fleet_size, machine, &events, &measured);
-    println!("{table}");
+    println!("{table}{}", report::notes(&events, &measured));
     let is_full_run = events.len() == EVENTS.len() && measured.len() == LIBRARIES.len();
     if is_full_run && options.has_default_out() {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
@@ -74,7 +74,8 @@ fn measure_rounds(
     for round in 0..options.rounds {
         if round > 0 {
             // A round takes minutes, so show the results so far in case this one fails.
-            eprintln!("{}", report::table(options.fleet_size, machine, events, &measured));
+            let table = report::table(options.fleet_size, machine, events, &measured);
+            eprintln!("{table}{}", report::notes(events, &measured));
         }
         // The order of the libraries changes from round to round.
         for index in rotation(commands.len(), round) {

@@ -44,7 +44,7 @@ pub(super) enum CacheRecovery {
     StillWrong(usize),
 }
 
-/// Returns the table in Markdown, followed by a note for each row with presumed lock losses.
+/// Returns the table in Markdown.
 pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[LibraryResults]) -> String {
     let runs = match measured.first().map_or(0, |results| results.rounds.len()) {
         1 => "One run".to_owned(),
@@ -55,14 +55,23 @@ pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[L
          | event | client | locks lost | failed calls | slowest call (s) | time to recover (s) | requests (thousands) | traffic (MB) |\n\
          |---|---|---:|---:|---:|---:|---:|---:|\n"
     );
-    let mut notes = String::new();
     for (index, event) in events.iter().enumerate() {
         for (position, LibraryResults { library, rounds }) in measured.iter().enumerate() {
             let rounds: Vec<&Figures> = rounds.iter().map(|round| &round[index]).collect();
             let title = if position == 0 { event.title } else { "" };
             _ = writeln!(text, "{}", row(title, library, &rounds));
-            if rounds.iter().any(|round| round.presumed_lost > 0) {
-                let locks = count_cell(rounds.iter().map(|round| round.presumed_lost));
+        }
+    }
+    text
+}
+
+/// Returns a note for each row of the table with presumed lock losses.
+pub(super) fn notes(events: &[&Event], measured: &[LibraryResults]) -> String {
+    let mut notes = String::new();
+    for (index, event) in events.iter().enumerate() {
+        for LibraryResults { library, rounds } in measured {
+            if rounds.iter().any(|round| round[index].presumed_lost > 0) {
+                let locks = count_cell(rounds.iter().map(|round| round[index].presumed_lost));
                 _ = writeln!(
                     notes,
                     "\n{library} gave up {locks} locks ({}): the session could have expired.",
@@ -71,7 +80,7 @@ pub(super) fn table(size: usize, machine: &str, events: &[&Event], measured: &[L
             }
         }
     }
-    text + &notes
+    notes
 }
 
 /// Returns the row of one event and library.
@@ -213,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_names_presumed_losses_and_wrong_views() {
+    fn the_table_names_wrong_views_and_the_notes_name_presumed_losses() {
         let figures = Figures {
             locks_lost: 5,
             presumed_lost: 4,
@@ -225,10 +234,11 @@ mod tests {
         let measured = [LibraryResults { library: "zk", rounds: vec![vec![figures]] }];
 
         let text = table(100, "a laptop", &[&EVENTS[0]], &measured);
+        let notes = notes(&[&EVENTS[0]], &measured);
 
-        let end = "| rolling restart | zk (not recovered in 1 of 1) | 5 | 3 | 1.5 | 2 still wrong | 7.0 | 2.5 |\n\n\
-                   zk gave up 4 locks (rolling restart): the session could have expired.\n";
+        let end = "| rolling restart | zk (not recovered in 1 of 1) | 5 | 3 | 1.5 | 2 still wrong | 7.0 | 2.5 |\n";
         assert!(text.starts_with("One run with 100 clients"), "{text}");
         assert!(text.ends_with(end), "{text}");
+        assert_eq!(notes, "\nzk gave up 4 locks (rolling restart): the session could have expired.\n");
     }
 }
