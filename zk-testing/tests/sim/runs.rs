@@ -171,6 +171,25 @@ fn recipes_allow_for_a_write_that_lands_after_a_sync() {
     }
 }
 
+#[test]
+fn a_kept_node_deletes_the_older_copy_if_a_late_create_lands_before_its_retry() {
+    let mut config = Config::default();
+    config.trace = true;
+
+    let report = sim::run(2_082_100_068, &config, &sim::KeptNodes).unwrap_or_else(|failure| panic!("{failure}"));
+
+    // The seed must still cause that order. The commits of the node `seq-26-` show it.
+    let commits = report.trace.iter().filter_map(|line| {
+        let (_, effect) = line.split_once(": [")?;
+        let (kind, rest) = effect.split_once(" { path: \"")?;
+        let (path, _) = rest.split_once('"')?;
+        (path.contains("seq-26-") && matches!(kind, "Created" | "Deleted")).then_some((kind, path))
+    });
+    let commits: Vec<_> = commits.collect();
+    let [("Created", older), ("Created", _), ("Deleted", deleted), ..] = commits[..] else { panic!("{commits:?}") };
+    assert_eq!(deleted, older);
+}
+
 /// A workload whose clients get other settings.
 struct Reconfigured<T> {
     inner: T,

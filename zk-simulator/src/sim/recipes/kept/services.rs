@@ -83,7 +83,12 @@ impl Script for Registrations {
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let is_in_service = path::parent(&change.path).and_then(path::parent) == Some(BASE);
         let is_instance = is_in_service && path::name(&change.path) != INVALID_NODE;
-        if is_instance { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
+        if !is_instance {
+            return Ok(());
+        }
+        let mut ledger = self.ledger.borrow_mut();
+        ledger.handle_owner_states(self.registered.all().iter().map(|entry| entry.registration.state()));
+        ledger.check(change, oracle)
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
