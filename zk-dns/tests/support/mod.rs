@@ -34,9 +34,8 @@ pub(crate) struct DnsServer {
 impl DnsServer {
     /// Starts a server that knows this name. It runs until the test ends.
     pub(crate) fn start(name: &str) -> io::Result<Self> {
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let (tcp, udp) = bind_tcp_and_udp()?;
         let address = tcp.local_addr()?;
-        let udp = UdpSocket::bind(address)?;
         let records = Records::default();
 
         let known_name = wire_name(name);
@@ -51,6 +50,18 @@ impl DnsServer {
     /// Sets the SRV records that the server lists from now on, each a target host and its port.
     pub(crate) fn list(&self, records: &[(&str, u16)]) {
         *self.records.lock().unwrap() = records.iter().map(|(host, port)| ((*host).to_owned(), *port)).collect();
+    }
+}
+
+/// Binds one port for both protocols. A port that is free for TCP can be taken for UDP, for example
+/// by another test's lookup.
+fn bind_tcp_and_udp() -> io::Result<(TcpListener, UdpSocket)> {
+    loop {
+        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        match UdpSocket::bind(tcp.local_addr()?) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            udp => return Ok((tcp, udp?)),
+        }
     }
 }
 
