@@ -195,3 +195,38 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
         });
     }
 }
+
+#[test]
+fn a_throttled_read_does_not_inherit_the_back_off_of_denied_reads() {
+    run(async |env| {
+        env.other_client.create("/a", b"").await.unwrap();
+        env.forbid("/a", Perms::READ).await;
+        let cache = NodeCache::new(&env.client, "/a").unwrap();
+        env.sleep_ms(300_000).await;
+        env.allow_everything("/a").await;
+        let mut throttle = Some(Fault::Refuse(ErrorCode::ThrottledOp));
+        env.set_fault_filter(move |_, request| throttle.take_if(|_| request.op == OpCode::GetData));
+
+        let wait = timed(&env, async { cache.caught_up().await.unwrap() }).await;
+
+        assert_eq!(env.faults().len(), 1);
+        assert!(wait < 3 * SECOND, "{wait:?}");
+    });
+}
+
+#[test]
+fn throttling_does_not_reset_the_back_off_of_denied_reads() {
+    run(async |env| {
+        let mut errors = [ErrorCode::NoAuth, ErrorCode::ThrottledOp].into_iter().cycle();
+        env.set_fault_filter(move |_, request| {
+            (request.op == OpCode::GetData).then(|| Fault::Refuse(errors.next().unwrap()))
+        });
+        env.other_client.create("/a", b"").await.unwrap();
+
+        let _cache = NodeCache::new(&env.client, "/a").unwrap();
+        env.sleep_ms(600_000).await;
+
+        let reads = env.sent_count(OpCode::GetData);
+        assert!((10..=60).contains(&reads), "{reads}");
+    });
+}
