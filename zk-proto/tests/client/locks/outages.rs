@@ -188,3 +188,25 @@ fn a_guard_that_is_lost_on_an_open_connection_says_why() {
         assert_eq!(env.client.last_loss(), None);
     });
 }
+
+/// Such a guard computes its first status itself, because its task has not run yet.
+#[test]
+fn a_guard_that_is_returned_during_an_outage_reports_how_long_it_is_valid() {
+    run_with_short_session(async |env| {
+        ensure_path(&env.other_client, "/l", None).await.unwrap();
+        let lock = Lock::new(&env.client, "/l").unwrap();
+        let mut acquire = Box::pin(lock.acquire());
+        while env.sent_count(OpCode::GetChildren) + env.sent_count(OpCode::GetChildren2) == 0 {
+            assert!(poll_once(&mut acquire).await.is_none());
+            run_until_idle(&env).await;
+        }
+        env.cut_network();
+        run_until_idle(&env).await;
+
+        let guard = acquire.await.unwrap();
+
+        let State::Suspended { valid_until, .. } = env.client.state() else { panic!("{:?}", env.client.state()) };
+        assert!(valid_until > env.now() + 7 * SECOND);
+        assert_eq!(guard.status(), LockStatus::InDoubt { valid_until });
+    });
+}

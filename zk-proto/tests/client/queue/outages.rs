@@ -18,3 +18,22 @@ fn a_worker_can_ack_its_item_after_seeing_a_presumed_loss() {
         assert_eq!(delivery.ack().await, Ok(Settled::Done));
     });
 }
+
+#[test]
+fn a_delivery_does_not_take_a_later_claim_of_its_session_for_its_own() {
+    run(async |env| {
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        // The guard cannot read its claim after the reconnect, so it misses the deletion.
+        env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
+        env.while_disconnected(env.other_client.delete(delivery.claim())).await.unwrap();
+        env.client.create(delivery.claim(), b"").ephemeral().await.unwrap();
+        assert!(matches!(delivery.status(), LockStatus::InDoubt { .. }));
+
+        env.clear_fault_filter();
+        env.wait_for_retries().await;
+
+        assert_eq!(delivery.status(), LockStatus::Lost(Loss::Removed));
+    });
+}
