@@ -3,6 +3,7 @@
 //! function may fail, but must be safe to call again.
 #![expect(dead_code, reason = "the `main` of each example")]
 
+mod blocking_steps;
 mod outages;
 mod periodic_job;
 
