@@ -56,6 +56,16 @@ impl Program {
         panic!("{} was to print {start}, but printed {skipped:#?}", self.name);
     }
 
+    /// Skips the lines that have arrived so far, and waits for another. Returns `None` if the
+    /// program has exited.
+    #[track_caller]
+    pub fn next_new_line(&self) -> Option<String> {
+        self.skip_lines();
+        let line = self.lines.recv_timeout(TIMEOUT);
+        assert_ne!(line, Err(mpsc::RecvTimeoutError::Timeout), "{} was to print a line", self.name);
+        line.ok()
+    }
+
     /// Skips the lines that have arrived so far.
     pub fn skip_lines(&self) {
         self.lines.try_iter().for_each(drop);
