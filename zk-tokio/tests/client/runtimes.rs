@@ -73,6 +73,16 @@ fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
 }
 
 #[test]
+fn a_client_with_a_dedicated_thread_outlives_the_runtime_that_connected_it() {
+    let server = TestServer::start().unwrap();
+    let client = one_thread().block_on(in_time(builder(&server).dedicated_thread().connect())).unwrap();
+
+    let root = one_thread().block_on(in_time(client.exists("/").send()));
+
+    assert!(root.unwrap().is_some());
+}
+
+#[test]
 fn the_driver_can_be_spawned_on_a_multi_thread_runtime() {
     let server = TestServer::start().unwrap();
     many_threads().block_on(async {

@@ -49,6 +49,24 @@ const MAX_OPERATIONS: usize = 1000;
 /// ten times as fast as one request for each. Because of the order, one list can create a node
 /// before its children, and delete it after them.
 ///
+/// In a spawned task, an iterator whose closure takes a reference does not compile: "implementation
+/// of `FnOnce` is not general enough". Collect the operations first:
+///
+/// ```
+/// # use zk_proto::{client::{Client, Error}, recipes::BulkWrites, request::Op};
+/// # fn spawn(_: impl Future<Output = Result<(), Error>> + Send + 'static) {}
+/// # fn example(client: Client, paths: Vec<String>) {
+/// spawn(async move {
+///     let hosts: Vec<_> = paths.iter().map(|path| Op::create(path, b"up")).collect();
+///     let mut writes = BulkWrites::new(&client, hosts);
+///     while let Some(written) = writes.next().await {
+///         written.result?;
+///     }
+///     Ok(())
+/// });
+/// # }
+/// ```
+///
 /// # What it guarantees
 ///
 /// Each operation gets its own result. Failures have these effects:
