@@ -43,6 +43,7 @@ pub mod ensemble;
 mod renamed;
 #[doc(hidden)]
 pub mod size;
+mod temp_dir;
 pub mod test_server;
 #[cfg(feature = "tokio")]
 pub mod tokio;

@@ -4,18 +4,16 @@
 //! function panics if it fails, so no test passes without a Keeper.
 
 use std::{
-    env, fs,
+    env,
     io::{BufRead, BufReader},
     net::SocketAddr,
-    path::{Path, PathBuf},
-    process::{self, Child, Command, Stdio},
-    sync::{
-        OnceLock,
-        atomic::{AtomicUsize, Ordering},
-    },
+    path::Path,
+    process::{Child, Command, Stdio},
+    sync::OnceLock,
 };
 
 use super::{Proxy, launch::ports::loopback};
+use crate::temp_dir::TempDir;
 
 const PROGRAM_VARIABLE: &str = "ZK_TEST_KEEPER";
 
@@ -50,7 +48,7 @@ impl Fault {
 /// One Keeper node. Dropping it kills the process, and deletes its data.
 #[derive(Debug)]
 pub struct Keeper {
-    folder: PathBuf,
+    folder: TempDir,
     process: Child,
     /// Gives clients one address, although the process takes another port at each start.
     proxy: Proxy,
@@ -59,12 +57,8 @@ pub struct Keeper {
 impl Keeper {
     /// Starts an empty Keeper. It serves clients when this returns.
     pub fn start() -> Self {
-        static STARTED: AtomicUsize = AtomicUsize::new(0);
-        let name = format!("zk-keeper-{}-{}", process::id(), STARTED.fetch_add(1, Ordering::Relaxed));
-        let folder = env::temp_dir().join(name);
-        // An earlier process with the same id may have left it.
-        _ = fs::remove_dir_all(&folder);
-        let (process, address) = spawn(&folder);
+        let folder = TempDir::new().expect("the temporary directory is writable");
+        let (process, address) = spawn(folder.path());
         Self { folder, process, proxy: Proxy::start(address).expect("a port is free") }
     }
 
@@ -91,7 +85,7 @@ impl Keeper {
         // `wait` closes the program's input, which makes it shut down.
         let status = self.process.wait().expect("the Keeper is a child process");
         assert_eq!(status.success(), fault == Fault::Restart, "the Keeper has ended with {status}");
-        let (process, address) = spawn(&self.folder);
+        let (process, address) = spawn(self.folder.path());
         self.process = process;
         self.proxy = Proxy::start_at(self.address(), address).expect("the port is reserved");
     }
@@ -101,7 +95,6 @@ impl Drop for Keeper {
     fn drop(&mut self) {
         _ = self.process.kill();
         _ = self.process.wait();
-        _ = fs::remove_dir_all(&self.folder);
     }
 }
 

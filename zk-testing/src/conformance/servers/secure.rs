@@ -1,11 +1,6 @@
 //! Servers that speak TLS.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    path::PathBuf,
-    sync::atomic::{AtomicUsize, Ordering},
-};
+use std::{fs, net::SocketAddr};
 
 use zk_proto::tls::{Tls, TlsBuilder};
 
@@ -13,6 +8,7 @@ use crate::{
     Authority, Identity, TestServer,
     conformance::{TestContext, setting::ServerKind},
     ensemble,
+    temp_dir::TempDir,
 };
 
 /// Whether clients must show a certificate.
@@ -34,7 +30,8 @@ pub struct SecureServer {
     /// The server's certificate.
     pub identity: Identity,
     kind: SecureKind,
-    directory: PathBuf,
+    /// Holds the key files of a real server.
+    _directory: TempDir,
 }
 
 enum SecureKind {
@@ -46,10 +43,7 @@ impl SecureServer {
     /// Starts an in-memory or a real server, as `context` requires. `certify` gets a new
     /// certificate authority, and returns the server's certificate and key.
     pub(crate) fn start(context: &TestContext, clients: Clients, certify: impl FnOnce(&Authority) -> Identity) -> Self {
-        static DIRECTORIES: AtomicUsize = AtomicUsize::new(0);
-        let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
-        let directory = std::env::temp_dir().join(format!("zk-secure-{}-{number}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
+        let directory = TempDir::new().unwrap();
         let authority = Authority::new("the test's authority");
         let identity = certify(&authority);
         let kind = match context.kind() {
@@ -64,8 +58,8 @@ impl SecureServer {
             }
             ServerKind::RealKeeper => panic!("the table must say that this scenario needs `Tls`"),
             ServerKind::Real => {
-                let keys = directory.join("keys.pem");
-                let trusted = directory.join("trusted.pem");
+                let keys = directory.path().join("keys.pem");
+                let trusted = directory.path().join("trusted.pem");
                 fs::write(&keys, identity.key_store()).unwrap();
                 fs::write(&trusted, authority.pem()).unwrap();
                 let client_auth = match clients {
@@ -77,7 +71,7 @@ impl SecureServer {
                 SecureKind::Real(Box::new(builder.start().unwrap()))
             }
         };
-        Self { authority, identity, kind, directory }
+        Self { authority, identity, kind, _directory: directory }
     }
 
     /// Returns the address for TLS clients.
@@ -102,11 +96,5 @@ impl SecureServer {
     /// Returns whether this is a real server.
     pub fn is_real(&self) -> bool {
         matches!(self.kind, SecureKind::Real(_))
-    }
-}
-
-impl Drop for SecureServer {
-    fn drop(&mut self) {
-        _ = fs::remove_dir_all(&self.directory);
     }
 }

@@ -1,64 +1,39 @@
 //! The files of a real ZooKeeper server, in a temporary directory that is deleted with the server.
 
-use std::collections::hash_map::RandomState;
-use std::fs::{self, DirBuilder, File};
-use std::hash::{BuildHasher, Hasher};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::{env, process};
 
 use super::config::ServerConfig;
+use crate::temp_dir::TempDir;
 
 const TAIL_LINES: usize = 40;
 
-#[cfg(unix)]
-fn private_directories() -> DirBuilder {
-    let mut builder = DirBuilder::new();
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder
-}
-
-/// On Windows, each user has a temporary directory of their own.
-#[cfg(not(unix))]
-fn private_directories() -> DirBuilder {
-    DirBuilder::new()
-}
-
 #[derive(Debug)]
 pub(crate) struct Files {
-    directory: PathBuf,
+    directory: TempDir,
 }
 
 impl Files {
-    /// Creates a new directory that only this user may access.
     pub(crate) fn new() -> io::Result<Self> {
-        loop {
-            let random = RandomState::new().build_hasher().finish();
-            let name = format!("zk-testing-{}-{random:016x}", process::id());
-            let directory = env::temp_dir().join(name);
-            match private_directories().create(&directory) {
-                Ok(()) => return Ok(Self { directory }),
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(error),
-            }
-        }
+        Ok(Self { directory: TempDir::new()? })
     }
 
     pub(crate) fn directory(&self) -> &Path {
-        &self.directory
+        self.directory.path()
     }
 
     pub(crate) fn configuration(&self) -> PathBuf {
-        self.directory.join("zoo.cfg")
+        self.directory().join("zoo.cfg")
     }
 
     pub(crate) fn jaas(&self) -> PathBuf {
-        self.directory.join("jaas.conf")
+        self.directory().join("jaas.conf")
     }
 
     /// Returns the path of the hosts file that maps the other members' names to proxies.
     pub(crate) fn hosts(&self) -> PathBuf {
-        self.directory.join("hosts")
+        self.directory().join("hosts")
     }
 
     /// Writes the files that the server reads at its start. A running server may overwrite some of
@@ -106,18 +81,10 @@ impl Files {
     }
 
     pub(crate) fn data(&self) -> PathBuf {
-        self.directory.join("data")
+        self.directory().join("data")
     }
 
     fn log(&self) -> PathBuf {
-        self.directory.join("log")
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        // A destructor cannot report an error. Files that remain are in the system's temporary
-        // directory.
-        let _ = fs::remove_dir_all(&self.directory);
+        self.directory().join("log")
     }
 }
