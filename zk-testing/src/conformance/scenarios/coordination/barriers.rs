@@ -12,11 +12,9 @@ use zk_proto::{
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
 };
 
-use crate::conformance::{TestContext, child_names, losing_replies, wait_until, with_timeout};
-
-async fn wait_for_children(client: &Client, path: &str, count: usize) {
-    with_timeout(async { while client.get_children(path).await.map_or(0, |(names, _)| names.len()) != count {} }).await;
-}
+use crate::conformance::{
+    TestContext, child_names, losing_replies, poll_until, wait_for_children, wait_until, with_timeout,
+};
 
 pub async fn a_barrier_that_is_not_set_is_passed_at_once(context: TestContext) {
     let client = context.client().await;
@@ -98,12 +96,9 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
         let inside = with_timeout(entering).await;
         leaving.push(context.spawn(async move { inside.leave().await.unwrap() }));
     }
-    with_timeout(async {
-        // There were four children: three members and `ready`. Two members are leaving, but only
-        // one deletion is certain: a member whose node sorts lowest waits for all others first.
-        while client.get_children("/rooms/three").await.unwrap().0.len() > 3 {}
-    })
-    .await;
+    // There were four children: three members and `ready`. Two members are leaving, but only
+    // one deletion is certain: a member whose node sorts lowest waits for all others first.
+    poll_until(async || client.get_children("/rooms/three").await.unwrap().0.len() <= 3).await;
     assert!(leaving.iter().all(|leaving| !leaving.is_finished()), "one member is still inside");
 
     with_timeout(last.leave()).await.unwrap();

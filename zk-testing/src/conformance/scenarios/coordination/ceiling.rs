@@ -11,7 +11,7 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{Spawned, TestContext, error_code, with_timeout},
+    conformance::{Spawned, TestContext, error_code, wait_for_count, with_timeout},
 };
 
 async fn create_with_numbers_left(server: &TestServer, client: &Client, path: &str, left: i32) {
@@ -89,7 +89,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
 async fn queue_waiter(context: &TestContext, lock: &Lock, layout: LockLayout, position: usize) -> Spawned<LockGuard> {
     let newcomer = lock.clone().layout(layout);
     let waiter = context.spawn(async move { newcomer.acquire().await.unwrap() });
-    while with_timeout(lock.contenders()).await.unwrap().len() <= position {}
+    wait_for_count(position + 1, || lock.contenders()).await;
     waiter
 }
 
@@ -114,9 +114,9 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     let readers_lock = lock.clone();
     let writers_lock = lock.clone();
     let reading = context.spawn(async move { readers_lock.read().await.unwrap() });
-    while with_timeout(lock.contenders()).await.unwrap().len() < 2 {}
+    wait_for_count(2, || lock.contenders()).await;
     let writing = context.spawn(async move { writers_lock.write().await.unwrap() });
-    while with_timeout(lock.contenders()).await.unwrap().len() < 3 {}
+    wait_for_count(3, || lock.contenders()).await;
 
     // The queue is: `writer`, a waiting reader, a waiting writer. The downgrade admits the reader,
     // and must still block the waiting writer.

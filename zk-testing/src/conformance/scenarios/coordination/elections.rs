@@ -21,7 +21,9 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, error_code, poll_once, wait_for_snapshot, with_timeout};
+use crate::conformance::{
+    TestContext, error_code, poll_once, poll_until, wait_for_count, wait_for_snapshot, with_timeout,
+};
 
 fn campaign(client: &Client, path: &str, id: &str) -> Candidate {
     LeaderLatch::new(client, path).unwrap().data(id.as_bytes()).campaign()
@@ -32,13 +34,10 @@ async fn wait_for_term(candidate: &Candidate) -> Term {
 }
 
 /// Waits until there are this many candidates, and returns their ids.
-async fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> Vec<String> {
-    loop {
-        let participants = with_timeout(latch.participants()).await.unwrap();
-        if participants.len() == count {
-            return participants.iter().map(|participant| participant.id().into_owned()).collect();
-        }
-    }
+#[track_caller]
+fn wait_for_candidates(latch: &LeaderLatch, count: usize) -> impl Future<Output = Vec<String>> {
+    let participants = wait_for_count(count, || latch.participants());
+    async { participants.await.iter().map(|participant| participant.id().into_owned()).collect() }
 }
 
 async fn wait_until_observed(observation: &Observation, is_met: impl Fn(&Observed) -> bool) -> Observed {
@@ -263,7 +262,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
 
     // Waits until the leader's node of `ended` is deleted. `epoch` then still returns the number
     // that this term got from `/epochs/one`, but cannot increment another counter.
-    while latch.participants().await.unwrap().iter().any(|other| other.path == ended.path()) {}
+    poll_until(async || latch.participants().await.unwrap().iter().all(|other| other.path != ended.path())).await;
     let late = with_timeout(candidate.epoch(&ended, "/epochs/one")).await;
     assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
     let refused = with_timeout(candidate.epoch(&ended, "/epochs/two")).await.unwrap_err();

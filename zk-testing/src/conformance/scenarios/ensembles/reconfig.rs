@@ -13,8 +13,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        TestContext, error_code, events_so_far, next_event, servers::own_server::SUPER_DIGEST, wait_for_resume,
-        wait_until, with_timeout,
+        TestContext, error_code, events_so_far, next_event, poll_until, servers::own_server::SUPER_DIGEST,
+        wait_for_resume, wait_until, with_timeout,
     },
     ensemble::{Builder, Ensemble},
 };
@@ -122,7 +122,7 @@ async fn assert_client_tracks_members(context: &TestContext, ensemble: &Ensemble
     ensemble.server(leaving).kill().unwrap();
     // The client's local session ends with that server, so reads may fail at first. The first
     // success proves that the client has a new session on another member.
-    while with_timeout(tracking_client.exists("/")).await.is_err() {}
+    poll_until(async || tracking_client.exists("/").await.is_ok()).await;
 }
 
 /// Server ids count from 1, and indexes from 0.

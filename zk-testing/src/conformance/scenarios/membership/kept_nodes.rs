@@ -13,7 +13,9 @@ use zk_proto::{
 };
 
 use crate::{
-    conformance::{TestContext, child_names, events_so_far, next_event, pause, wait_for_snapshot, with_timeout},
+    conformance::{
+        TestContext, child_names, events_so_far, next_event, pause, wait_for_children, wait_for_snapshot, with_timeout,
+    },
     ensemble::Direction,
 };
 
@@ -70,21 +72,20 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
     // finish before the proxy holds replies back.
     client.create("/beside", b"").await.unwrap();
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
-    let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
 
     // The two recipes run concurrently, so the timing can differ in each round.
     for _ in 0..8 {
         // The server applies both creates, but the client does not yet learn which node is whose.
         line.proxy.black_hole(Direction::ToClient);
         let dropped = keep();
-        with_timeout(wait_for_child_count(1)).await;
+        wait_for_children(&other, "/beside", 1).await;
         let kept = keep();
-        with_timeout(wait_for_child_count(2)).await;
+        wait_for_children(&other, "/beside", 2).await;
         drop(dropped);
         line.proxy.allow().unwrap();
 
         let presence = wait_until_present(&kept).await;
-        with_timeout(wait_for_child_count(1)).await;
+        wait_for_children(&other, "/beside", 1).await;
         assert_eq!(child_names(&other, "/beside").await, [presence.path.strip_prefix("/beside/").unwrap()]);
         with_timeout(kept.remove()).await.unwrap();
         assert_eq!(child_names(&other, "/beside").await, [""; 0]);

@@ -11,7 +11,7 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, poll_once, wait_for_snapshot, with_timeout};
+use crate::conformance::{TestContext, poll_once, wait_for_count, wait_for_snapshot, with_timeout};
 
 const PATH: &str = "/shared";
 const PARTITIONS: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
@@ -57,9 +57,10 @@ async fn release_revoked(share: &Share, owned: Vec<Partition>) -> Vec<Partition>
     kept
 }
 
-async fn wait_for_contenders(client: &Client, partition: &str, count: usize) {
+#[track_caller]
+fn wait_for_contenders(client: &Client, partition: &str, count: usize) -> impl Future {
     let lock = Lock::new(client, &format!("{PATH}/locks/{partition}")).unwrap();
-    while with_timeout(lock.contenders()).await.unwrap().len() != count {}
+    wait_for_count(count, async move || lock.contenders().await)
 }
 
 pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(context: TestContext) {

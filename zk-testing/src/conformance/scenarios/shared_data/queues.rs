@@ -19,7 +19,9 @@ use zk_proto::{
     record::Acl,
 };
 
-use crate::conformance::{TestContext, child_names, error_code, losing_replies, poll_once, wait_until, with_timeout};
+use crate::conformance::{
+    TestContext, child_names, error_code, losing_replies, poll_once, wait_for_children, wait_until, with_timeout,
+};
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
 
@@ -231,9 +233,9 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
         }
         assert_eq!(with_timeout(queue.try_take()).await.unwrap(), None);
         // An `exact` queue writes receipt nodes, to learn the outcome after a lost reply. It
-        // deletes them in the background. If it leaked one, this loop would never end.
+        // deletes them in the background.
         let receipts = format!("{path}-receipts");
-        while !child_names(&witness, &receipts).await.is_empty() {}
+        wait_for_children(&witness, &receipts, 0).await;
     })
     .await;
 }

@@ -14,7 +14,9 @@ use zk_proto::{
     session::State,
 };
 
-use crate::conformance::{TestContext, assert_persistent, child_names, is_suspended, wait_for_state, with_timeout};
+use crate::conformance::{
+    TestContext, assert_persistent, child_names, is_suspended, wait_for_children, wait_for_state, with_timeout,
+};
 
 const LAYOUTS: [WorkLayout; 4] =
     [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
@@ -155,7 +157,7 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     client.delete(delivery.item().path()).await.unwrap();
     assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone);
     // Waits until the claim is deleted, which must happen even though the item was gone.
-    while !child_names(&client, "/work/gone/taken").await.is_empty() {}
+    wait_for_children(&client, "/work/gone/taken", 0).await;
 }
 
 /// An `ack` that deleted by path alone would lose "two", which no worker has processed. The rule
@@ -196,7 +198,7 @@ pub async fn a_returned_item_keeps_its_place_or_goes_to_the_end(context: TestCon
     assert_eq!(redelivery.item().id(), id);
     drop(redelivery);
     // After a drop, the claim is deleted in the background.
-    while !child_names(&client, "/work/back/taken").await.is_empty() {}
+    wait_for_children(&client, "/work/back/taken", 0).await;
 
     let redelivery = with_timeout(queue.take()).await.unwrap();
     assert_eq!(text(&redelivery), "one");
