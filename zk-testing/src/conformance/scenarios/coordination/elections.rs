@@ -71,7 +71,7 @@ pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
         drop(candidates.remove(0));
     }
 
-    assert!(tokens.is_sorted() && tokens[0] < tokens[3], "{tokens:?}");
+    assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
     assert_eq!(wait_for_candidates(&latch, 0).await, [""; 0]);
 }
 

@@ -290,4 +290,12 @@ pub async fn the_access_control_list_applies_to_entries_and_created_parents(cont
     // The put creates the queue's node with the read-only ACL, which then forbids adding the item.
     assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "the parent must be read-only");
     assert_eq!(client.get_acl("/queue-with-acl").await.unwrap().0, acl);
+
+    // A parent that exists keeps its open ACL, so it accepts an entry.
+    client.create("/open", b"").await.unwrap();
+    let queue = Queue::new(&client, "/open").unwrap().acl(&acl);
+    assert_eq!(queue.put(b"accepted").await.unwrap(), Put::Done);
+    let entries = child_names(&client, "/open").await;
+    assert_eq!(entries.len(), 1);
+    assert_eq!(client.get_acl(&format!("/open/{}", entries[0])).await.unwrap().0, acl);
 }
