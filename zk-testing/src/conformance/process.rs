@@ -22,7 +22,9 @@ use zk_proto::{
     session::{End, State},
 };
 
-use super::{Adapter, TestContext, context, is_suspended, pause as sleep, wait_for_state, with_timeout, within};
+use super::{
+    Adapter, SHORT_TIMEOUT, TestContext, context, is_suspended, pause as sleep, wait_for_state, with_timeout, within,
+};
 
 /// The environment variable that tells the child what to do:
 /// `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the timeout.
@@ -31,9 +33,6 @@ const TASK_VARIABLE: &str = "ZK_TESTING_PROCESS";
 /// The name of the ignored test that runs the child's task, if
 /// [`conformance!`](crate::conformance!) is called at the root of a test binary.
 const CHILD_TEST: &str = "a_process_of_its_own";
-
-/// The timeout of a session that must expire.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the parent waits for an expected line from the child.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,7 +1,5 @@
 //! Conformance scenarios for [`ChildrenCache`]. Events are written as in `tree_caches`.
 
-use std::time::Duration;
-
 use zk_proto::{
     AuthInfo,
     client::{Client, Error},
@@ -11,7 +9,7 @@ use zk_proto::{
 };
 
 use super::tree_caches::expect_events;
-use crate::conformance::{TestContext, wait_until, with_timeout};
+use crate::conformance::{SHORT_TIMEOUT, TestContext, wait_until, with_timeout};
 
 async fn wait_for_children<const N: usize>(cache: &ChildrenCache, names: [&str; N]) -> ChildrenView {
     let mut view = cache.snapshot();
@@ -91,9 +89,8 @@ pub async fn children_count_as_settled_after_a_time_without_changes(context: Tes
         }
     });
 
-    // `settled` waits for 300 ms without a change. Each create takes far less time, so the first
-    // such gap comes after the last one.
-    let settled = with_timeout(cache.settled(Duration::from_millis(300))).await.unwrap();
+    // Each create takes far less than the quiet period, so that ends only after the last one.
+    let settled = with_timeout(cache.settled(SHORT_TIMEOUT)).await.unwrap();
 
     assert!(writer.is_finished());
     assert_eq!(settled.len(), 100);

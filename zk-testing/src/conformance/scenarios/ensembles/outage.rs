@@ -1,15 +1,13 @@
 //! Conformance scenarios for a single server that restarts or pauses.
 
-use std::time::Duration;
-
 use zk_proto::session::{
     DisconnectReason, State,
     WatchedEventKind::{NodeCreated, Resync},
 };
 
 use crate::conformance::{
-    TestContext, events_so_far, is_connected, is_suspended, next_event, scenarios::reconnect::Watches, wait_for_state,
-    wait_until, with_timeout,
+    SILENCE_SESSION_TIMEOUT, TestContext, events_so_far, is_connected, is_suspended, next_event,
+    scenarios::reconnect::Watches, wait_for_state, wait_until, with_timeout,
 };
 
 pub async fn a_session_with_its_watches_survives_a_restarted_server(context: TestContext) {
@@ -44,11 +42,8 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
 
 pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestContext) {
     let server = context.server();
-    // The client notices silence after two thirds of the timeout, so a short timeout keeps the test
-    // fast. The server resumes at that point, before the session can expire.
-    let timeout = Duration::from_secs(4);
-    let client =
-        with_timeout(context.builder(&server.connect_string()).session_timeout(timeout).connect()).await.unwrap();
+    let builder = context.builder(&server.connect_string()).session_timeout(SILENCE_SESSION_TIMEOUT);
+    let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();

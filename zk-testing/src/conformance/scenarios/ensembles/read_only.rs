@@ -11,8 +11,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        EVENT_TIMEOUT, TestContext, error_code, events_so_far, is_connected, is_suspended, next_event, wait_for_resume,
-        wait_for_state, with_timeout,
+        EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, error_code, events_so_far, is_connected, is_suspended, next_event,
+        wait_for_resume, wait_for_state, with_timeout,
     },
     ensemble::{Builder, Ensemble, Mode},
     server::ReadOnly,
@@ -99,7 +99,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     // below shows. `client` must not conclude from a refusal that its session has expired.
     kill_all_but_one(&ensemble);
     let second_builder = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
-    let error = with_timeout(second_builder.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
+    let error = with_timeout(second_builder.connect_timeout(SHORT_TIMEOUT).connect()).await.unwrap_err();
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
     let (_server, cause) = &failure.servers[0];
     let cause = cause.as_deref().unwrap_or_default();

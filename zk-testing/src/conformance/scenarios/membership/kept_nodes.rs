@@ -14,7 +14,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        TestContext, child_names, events_so_far, next_event, pause, wait_for_children, wait_for_snapshot, with_timeout,
+        SHORT_TIMEOUT, TestContext, child_names, events_so_far, next_event, pause, wait_for_children,
+        wait_for_snapshot, with_timeout,
     },
     ensemble::Direction,
 };
@@ -215,9 +216,7 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
 pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    // Long enough to survive a short stall of the test machine.
-    let ttl = Duration::from_secs(2);
-    let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(ttl).keep();
+    let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(SHORT_TIMEOUT).keep();
     wait_until_present(&kept).await;
     let mut parent = other.add_watch("/ttl", AddWatchMode::Persistent).await.unwrap();
     let mut node = other.add_watch("/ttl/node", AddWatchMode::Persistent).await.unwrap();

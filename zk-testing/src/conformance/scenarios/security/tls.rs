@@ -19,8 +19,8 @@ use zk_proto::{
 use crate::{
     Authority, Identity,
     conformance::{
-        Clients, SecureServer, TestContext, error_code, faults::endpoints::ClosedPort, is_connected, is_suspended,
-        next_event, scenarios::load, wait_for_state, with_timeout,
+        Clients, EVENT_TIMEOUT, SecureServer, TestContext, error_code, faults::endpoints::ClosedPort, is_connected,
+        is_suspended, next_event, scenarios::load, wait_for_state, wait_until, with_timeout,
     },
     ensemble::{Direction, Pieces},
 };
@@ -34,8 +34,9 @@ fn start_server(context: &TestContext, clients: Clients) -> SecureServer {
 /// Connects, expects a failure, and returns its message. The connect timeout is short, because the
 /// client keeps retrying until it expires.
 async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -> String {
+    let mut timeout = Duration::from_millis(700);
     loop {
-        let mut builder = context.builder(servers).connect_timeout(Duration::from_millis(700));
+        let mut builder = context.builder(servers).link_timeout(EVENT_TIMEOUT).connect_timeout(timeout);
         if let Some(tls) = tls.clone() {
             builder = builder.tls(tls);
         }
@@ -43,7 +44,7 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
             Ok(_) => panic!("connecting to {servers} succeeded, but should have failed"),
             // The timeout expired before the server answered, so retry. A server that has just
             // started is slow at its first handshake.
-            Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => {}
+            Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => timeout *= 2,
             Err(error @ Error::Connect(_)) => return error.to_string(),
             Err(error) => panic!("{error}"),
         }
@@ -233,11 +234,12 @@ pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
     let servers = listener.local_addr().unwrap().to_string();
 
     let builder = context.builder(&servers).tls(tls).link_timeout(Duration::from_millis(100));
-    let error = with_timeout(builder.connect_timeout(Duration::from_millis(600)).connect()).await.unwrap_err();
+    // With this session timeout, the default limit of an attempt would fail the scenario.
+    let builder = builder.session_timeout(10 * EVENT_TIMEOUT).connect_timeout(Duration::MAX);
+
+    let error = with_timeout(builder.clone().fail_fast().connect()).await.unwrap_err();
 
     assert!(matches!(error, Error::Connect(_)), "{error}");
-    // Each attempt has left a connection in the listener's backlog.
-    listener.set_nonblocking(true).unwrap();
-    let attempts = std::iter::from_fn(|| listener.accept().ok()).count();
-    assert!(attempts > 1, "the first attempt was not given up: {error}");
+    let retrying = builder.connect_lazy();
+    wait_until(|| retrying.metrics().dials > 1).await;
 }

@@ -11,8 +11,8 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        OwnServer, TestContext, context::AdapterRuntime, is_suspended, pause, process::Process, wait_for_state,
-        wait_until, with_timeout, within,
+        OwnServer, SHORT_TIMEOUT, TestContext, context::AdapterRuntime, is_suspended, pause, process::Process,
+        wait_for_state, wait_until, with_timeout, within,
     },
     ensemble::Direction,
 };
@@ -107,13 +107,13 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
 }
 
 /// Without a connection, the client cannot send `closeSession`. It must end anyway, and leave the
-/// session to expire, which the timeout of 1 s makes quick.
+/// session to expire.
 pub async fn a_disconnected_client_leaves_only_its_session_to_expire(context: TestContext) {
     let server = context.server();
     let baseline = Baseline::new(&context, &server);
     let proxy = context.proxy_to(server.address());
 
-    let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(1));
+    let builder = context.builder(&proxy.connect_string()).session_timeout(SHORT_TIMEOUT);
     let client = with_timeout(builder.connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     let mut states = client.states();

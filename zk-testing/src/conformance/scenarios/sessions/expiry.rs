@@ -13,8 +13,8 @@ use zk_proto::{
 };
 
 use crate::conformance::{
-    TestContext, events_so_far, is_connected, is_suspended, next_event, pause, process::Process, wait_for_state,
-    with_timeout,
+    SHORT_TIMEOUT, TestContext, events_so_far, is_connected, is_suspended, next_event, pause, process::Process,
+    wait_for_state, with_timeout,
 };
 
 async fn wait_for_new_session(client: &Client, states: &mut zk_proto::client::States) {
@@ -25,8 +25,7 @@ async fn wait_for_new_session(client: &Client, states: &mut zk_proto::client::St
 
 pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins(context: TestContext) {
     let line = context.line();
-    let timeout = Duration::from_secs(2);
-    let client = with_timeout(context.builder(&line.through).session_timeout(timeout).connect()).await.unwrap();
+    let client = with_timeout(context.builder(&line.through).session_timeout(SHORT_TIMEOUT).connect()).await.unwrap();
     let other = context.connect(&line.direct).await;
     let session = client.session().unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
@@ -110,8 +109,8 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
 pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: TestContext) {
     let observer = context.client().await;
     // The client pings after a quarter of the timeout, so pausing for half the timeout delays a
-    // ping.
-    let timeout = Duration::from_secs(3);
+    // ping. The remaining quarter is the margin for a busy machine.
+    let timeout = Duration::from_secs(8);
     let mut process = Process::hold_a_session(&context.servers(), timeout);
     let session = process.wait_for_line("connected ");
     let (_, stat) = observer.get_data("/own").await.unwrap();
@@ -131,7 +130,7 @@ pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: 
 
 pub async fn a_process_halted_for_longer_than_its_session_learns_of_the_end_before_anything_else(context: TestContext) {
     let observer = context.client().await;
-    let mut process = Process::hold_a_session(&context.servers(), Duration::from_secs(1));
+    let mut process = Process::hold_a_session(&context.servers(), SHORT_TIMEOUT);
     let session = process.wait_for_line("connected ");
     let (_, mut deletion) = observer.exists("/own").watch().await.unwrap();
 

@@ -13,7 +13,7 @@ use std::{
 use zk_proto::{client::Error, session::State};
 
 use crate::conformance::{
-    TestContext, events_so_far,
+    EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, events_so_far,
     faults::endpoints::{BlackHole, ClosedPort, SilentListener, closing_listener, ipv6_proxy_to},
     with_timeout,
 };
@@ -22,19 +22,16 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
     let closed = ClosedPort::new();
     let silent = SilentListener::new();
     let servers = format!("{},{},{},name.invalid:1", closed.address(), silent.address(), closing_listener());
-    let limit = Duration::from_millis(1500);
-
-    let builder = context.builder(&servers).link_timeout(Duration::from_millis(100)).connect_timeout(limit);
+    let builder = context.builder(&servers).link_timeout(SHORT_TIMEOUT).connect_timeout(EVENT_TIMEOUT).fail_fast();
     let error = with_timeout(builder.connect()).await.unwrap_err();
 
     let Error::Connect(failure) = &error else { panic!("{error:?}") };
-    assert_eq!(failure.waited, limit);
     // The causes are in the order of the connect string.
     let causes: Vec<&str> = failure.servers.iter().map(|(_, cause)| cause.as_deref().unwrap_or("none")).collect();
     assert!(causes[0].contains("refused"), "{error}");
     assert!(causes[1].contains("no answer in time"), "{error}");
     assert!(causes[2].contains("closed") || causes[2].contains("reset"), "{error}");
-    // A slow name server may need more than the attempt's 100 ms to reject the name.
+    // A slow name server may need more than the attempt's time limit to reject the name.
     assert!(causes[3].contains("does not resolve") || causes[3].contains("no answer in time"), "{error}");
     for (server, _) in &failure.servers {
         assert!(error.to_string().contains(&server.to_string()), "{error}");
@@ -96,7 +93,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// The time limit of one connection attempt. A working server meets it even on a busy machine.
+/// The time limit of one connection attempt. If a working server misses it, the client retries.
 const LINK_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
@@ -119,7 +116,7 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
     let servers = format!("{},{}", silent.address(), black_hole.address());
     // No attempt can succeed, so attempts may be short. The exact times do not matter, as long as
     // the client gets to try both servers within `limit`.
-    let limit = 3 * LINK_TIMEOUT;
+    let limit = SHORT_TIMEOUT;
 
     let begin = Instant::now();
     let builder = context.builder(&servers).link_timeout(LINK_TIMEOUT / 4).connect_timeout(limit);

@@ -4,8 +4,6 @@
 //! One transaction is in flight at a time. If one of its operations fails, the client resends each
 //! operation in a `multi` of its own, all pipelined, so that each gets its own result.
 
-use std::time::Duration;
-
 use zk_proto::{
     AuthInfo,
     client::{Client, Error},
@@ -17,7 +15,7 @@ use zk_proto::{
 
 use crate::{
     TestServer,
-    conformance::{TestContext, with_timeout},
+    conformance::{SHORT_TIMEOUT, TestContext, with_timeout},
 };
 
 /// A version that no node in these scenarios reaches.
@@ -122,18 +120,17 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 
 /// When one transaction times out, the later ones are still sent.
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
-    const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
-    // The first transaction times out at 500 ms. The loop below then ends the delay, and the second
-    // transaction is sent. Replies keep their order, so both arrive at 625 ms, when the second
-    // transaction has used only 125 ms of its timeout.
-    server.delay_replies(LIMIT * 5 / 4);
+    // The server resumes once the first transaction has timed out, and then answers both.
+    server.pause();
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
-    let mut writes = BulkWrites::new(&client, ops).request_timeout(LIMIT);
+    let mut writes = BulkWrites::new(&client, ops).request_timeout(SHORT_TIMEOUT);
     let mut results = Vec::new();
     while let Some(written) = with_timeout(writes.next()).await {
-        server.delay_replies(Duration::ZERO);
+        if results.is_empty() {
+            server.resume();
+        }
         results.push(written.result);
     }
 
