@@ -231,7 +231,7 @@ fn a_timeout_during_an_outage_names_its_cause() {
     server.swallow_reply(OpCode::GetData);
     let outcome = thread::scope(|scope| {
         let reading = scope.spawn(|| zk.run("--timeout 3s get /"));
-        wait_until(|| server.requests().contains_key(&OpCode::GetData));
+        wait_until("the read has arrived", || server.requests().contains_key(&OpCode::GetData));
         server.refuse_connections(true);
         server.cut_connections();
         reading.join().unwrap()

@@ -23,5 +23,6 @@ pub(crate) use zk_testing::{
     server::{NodeInfo, Version},
     size::sized,
 };
+pub(crate) use zk_tests::program::wait_until;
 
 pub(crate) use crate::{exit, support::*};

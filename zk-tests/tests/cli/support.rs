@@ -12,7 +12,6 @@ use std::{
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Output, Stdio},
     sync::LazyLock,
     thread,
-    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -410,16 +409,6 @@ pub(crate) fn in_memory() -> (TestServer, Zk) {
     let server = TestServer::start().unwrap();
     let zk = Zk::on(server.connect_string());
     (server, zk)
-}
-
-/// Polls until `condition` holds. Panics after 30 s.
-#[track_caller]
-pub(crate) fn wait_until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition does not hold in time");
-        thread::sleep(Duration::from_millis(2));
-    }
 }
 
 /// Writes a file with a unique name, and returns its path.

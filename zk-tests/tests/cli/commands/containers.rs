@@ -37,7 +37,7 @@ fn handles_sigterm(process: &str) -> bool {
 /// give another code.
 #[track_caller]
 fn assert_signal_ends(mut container: Running, name: &str, number: i32) -> Running {
-    wait_until(|| first_process(&container).is_some_and(|process| handles_sigterm(&process)));
+    wait_until("zk handles signals", || first_process(&container).is_some_and(|process| handles_sigterm(&process)));
     send_signal(first_process(&container).unwrap(), name);
     assert_eq!(container.child.wait().unwrap().code(), Some(128 + number));
     container
@@ -55,7 +55,7 @@ fn a_signal_ends_a_contender_and_deletes_its_node() {
         let contenders = || server.node(&format!("/{command}")).unwrap().stat.num_children;
         for (name, number) in [("TERM", SIGTERM), ("INT", SIGINT)] {
             let container = start_container(&zk, &format!("zk {command} /{command} -- echo ran"));
-            wait_until(|| contenders() == 2);
+            wait_until("both are contenders", || contenders() == 2);
 
             let mut container = assert_signal_ends(container, name, number);
 
@@ -87,7 +87,7 @@ fn sigterm_ends_each_command_that_waits_in_a_session() {
         let reads = || server.requests().get(&OpCode::Exists).copied();
         let before = reads();
         let container = start_container(&zk, &format!("zk {line}"));
-        wait_until(|| reads() > before);
+        wait_until("zk has sent a read", || reads() > before);
 
         assert_signal_ends(container, "TERM", SIGTERM);
     }

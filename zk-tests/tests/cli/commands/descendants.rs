@@ -107,7 +107,7 @@ fn dead_workers_are_reaped_and_surviving_workers_cause_a_warning() {
     // Both workers are orphans, because their subshells have exited. `zk` adopts orphans, so it
     // must reap this one.
     kill(&first).unwrap();
-    wait_until(|| is_reaped(&first));
+    wait_until("the process is reaped", || is_reaped(&first));
 
     // The script reads this line and exits normally. `zk` stops workers only after a lost lock or a
     // signal, so the second one survives, with a warning.
@@ -157,7 +157,7 @@ fn workers_have_ended_after_a_second_signal() {
     let (worker, _) = read_worker_pid_and_lock_node(&mut running);
 
     running.signal("TERM");
-    wait_until(|| is_reaped(&script_pid));
+    wait_until("the script is reaped", || is_reaped(&script_pid));
     // `zk` now waits out the worker's grace period. Another signal must not make it exit and leave
     // the worker running.
     running.signal("TERM");
@@ -282,7 +282,9 @@ fn a_command_that_the_terminal_stops_in_its_own_group_causes_a_note() {
     let mut running = Running::of(command);
     let script = running.stdout_line();
     running.close_stdin();
-    wait_until(|| fs::read_to_string(format!("/proc/{script}/stat")).unwrap().contains(") T "));
+    wait_until("the script is stopped", || {
+        fs::read_to_string(format!("/proc/{script}/stat")).unwrap().contains(") T ")
+    });
 
     for _ in ["TTIN", "TTOU"] {
         send_signal(&script, "CONT");

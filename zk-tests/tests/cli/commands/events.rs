@@ -209,7 +209,7 @@ fn with_data_a_terminal_gets_escaped_data() {
     let (server, zk) = in_memory();
     thread::scope(|scope| {
         let watch = scope.spawn(|| zk.on_terminal("watch --data -n 1 /a"));
-        wait_until(|| !server.watches().is_empty());
+        wait_until("the watch is set", || !server.watches().is_empty());
 
         zk.ok("create /a \x1b[2J");
 
@@ -241,7 +241,7 @@ fn a_watch_ends_without_an_event_when_its_pipe_loses_its_reader() {
 
         drop(watch.stdout.take());
 
-        wait_until(|| server.sessions().is_empty());
+        wait_until("the session has ended", || server.sessions().is_empty());
         let Exited { status, stderr } = watch.wait_for_exit();
         assert_eq!((status.code(), &*stderr), (Some(0), ""));
     }
@@ -262,7 +262,7 @@ fn a_watch_with_a_count_or_a_command_outlasts_the_reader_of_its_pipe() {
     assert!(counting.child.try_wait().unwrap().is_none());
     zk.ok("create /a");
     assert!(counting.wait_for_exit().status.success());
-    wait_until(|| server.node("/a").is_none());
+    wait_until("the node is deleted", || server.node("/a").is_none());
 }
 
 #[test]
@@ -299,10 +299,10 @@ fn a_wait_that_times_out_exits_with_124() {
 fn wait_continues_after_a_session_expiry() {
     let (server, zk) = in_memory();
     let waiting = zk.start("wait /a");
-    wait_until(|| !server.watches().is_empty());
+    wait_until("the watch is set", || !server.watches().is_empty());
 
     server.expire_sessions();
-    wait_until(|| !server.watches().is_empty());
+    wait_until("the watch is set again", || !server.watches().is_empty());
     zk.ok("create /a");
 
     assert!(waiting.wait_for_exit().status.success());
@@ -354,7 +354,9 @@ fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
 
     server.expire_sessions();
     assert_eq!(watching.stdout_line(), "SessionExpired");
-    wait_until(|| server.node("/a").unwrap().stat.version == 1 && !server.watches().is_empty());
+    wait_until("the node is written and watched", || {
+        server.node("/a").unwrap().stat.version == 1 && !server.watches().is_empty()
+    });
     zk.ok("rm /a");
 
     assert_eq!(watching.stdout_line(), "NodeDataChanged");

@@ -294,7 +294,7 @@ fn a_signal_ends_a_waiting_zk_without_running_the_command() {
     // behind the holder too.
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
         let mut waiting = start_script(&zk, line, "echo run");
-        wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
+        wait_until("both are contenders", || server.children("/locks/a").is_some_and(|children| children.len() == 2));
 
         waiting.signal("TERM");
 
@@ -338,7 +338,7 @@ fn leaders_run_their_commands_one_after_the_other() {
         assert!(node.starts_with("/elections/a/_c_") && node.contains("-latch-"), "{node}");
         assert_eq!(zk.ok(&format!("get {node}")), "one");
         let mut second = start_script(zk, "elect /elections/a --id two", WAITS_FOR_STDIN);
-        wait_until(|| zk.ok("ls /elections/a").lines().count() == 2);
+        wait_until("both are candidates", || zk.ok("ls /elections/a").lines().count() == 2);
         zk.run("elect /elections/a --wait 50ms -- echo run")
             .fails(exit::TIMED_OUT, &["/elections/a", "not elected in time"]);
 
@@ -383,7 +383,7 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         let mut holder = zk.start_words(&["lock", "/locks/a", "--", "sh", "-c", "echo held; read line"]);
         assert_eq!(holder.stdout_line(), "held");
         let waiter = zk.start("lock /locks/a --id me -- true");
-        wait_until(|| zk.ok("lock --show /locks/a").lines().count() == 2);
+        wait_until("both are contenders", || zk.ok("lock --show /locks/a").lines().count() == 2);
 
         let shown = zk.json("lock --show /locks/a");
 
@@ -426,7 +426,7 @@ fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_ha
 
     running.signal("STOP");
     running.close_stdin();
-    wait_until(|| server.sessions().is_empty());
+    wait_until("the session has expired", || server.sessions().is_empty());
     running.signal("CONT");
 
     assert_eq!(wait_with_output(running).code, Some(exit::LOCK_LOST));
@@ -460,7 +460,7 @@ fn watch_ends_after_a_signal_that_the_command_has_handled() {
     let (server, zk) = in_memory();
     let script = temp_file("graceful-watch", SUCCEEDS_ON_SIGTERM);
     let watch = zk.start(&format!("watch /w -- sh {script}"));
-    wait_until(|| !server.watches().is_empty());
+    wait_until("the watch is set", || !server.watches().is_empty());
     zk.ok("create /w");
 
     // Unlike `elect`, `watch` reports the signal that interrupted it, as 128 plus its number.
@@ -496,7 +496,7 @@ fn ancestors_of_a_lock_are_containers_only_on_request() {
     zk.run_in_bash("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
 
     // The server deletes empty containers, so only the persistent `/orders/1` remains.
-    wait_until(|| server.children("/orders").unwrap() == ["1"]);
+    wait_until("the containers are deleted", || server.children("/orders").unwrap() == ["1"]);
 }
 
 #[test]

@@ -293,8 +293,7 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     assert_eq!([shell.stdout_line(), shell.stdout_line()], ["/me", "/"]);
 
     server.expire_sessions();
-    // Wait until the shell has opened a new session.
-    wait_until(|| !server.sessions().is_empty());
+    wait_until("the shell has a new session", || !server.sessions().is_empty());
     input.write_all(b"create /after\n").unwrap();
 
     let Exited { status, stderr } = shell.wait_for_exit();
