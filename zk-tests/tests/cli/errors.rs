@@ -108,13 +108,17 @@ fn unreachable_servers_exit_with_6_and_are_named_with_the_cause() {
     let [first, second] = ports.each_ref().map(|port| port.address);
     let zk = Zk::on(format!("{first},{second}"));
 
-    let message =
-        ["no session within 300ms", &first.to_string(), &second.to_string(), "; cause: no server accepted connections"];
-    zk.run("--timeout 300ms get /a").fails(exit::CONNECTION, &message);
+    let message = [
+        "no session within TIMEOUT",
+        &first.to_string(),
+        &second.to_string(),
+        "; cause: no server accepted connections",
+    ];
+    zk.times_out("get /a", exit::CONNECTION, &message);
 
     // While it still tries, `zk` names the servers (without the chroot) and its default timeout.
     let mut running = Zk::on(format!("{first},{second}/app")).start("get /a");
-    assert_eq!(running.stderr_line(), format!("zk: no session yet; trying {first}, {second} for 10s"));
+    assert_eq!(running.unfiltered_stderr_line(), format!("zk: no session yet; trying {first}, {second} for 10s"));
 }
 
 #[test]
@@ -122,29 +126,34 @@ fn a_silent_server_exits_with_6() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let zk = Zk::on(silent.local_addr().unwrap().to_string());
 
-    zk.run("--timeout 200ms get /a").fails(exit::CONNECTION, &["no session within 200ms"]);
-    zk.run("--timeout 200ms ruok").fails(exit::CONNECTION, &["no answer in time"]);
+    zk.times_out("get /a", exit::CONNECTION, &["no session within TIMEOUT"]);
+    zk.times_out("ruok", exit::CONNECTION, &["no answer in time"]);
 }
 
 #[test]
 fn a_request_timeout_exits_with_6() {
-    let (server, zk) = in_memory();
-    server.swallow_reply(OpCode::SetData);
-    zk.ok("create /a");
+    let (_server, zk, outcome) = with_growing_timeout(|timeout| {
+        let (server, zk) = in_memory();
+        zk.ok("create /a");
+        server.swallow_reply(OpCode::SetData);
+        let outcome = zk.run(&format!("--timeout {timeout} set /a x"));
+        server.requests().contains_key(&OpCode::SetData).then_some((server, zk, outcome))
+    });
 
-    zk.run("--timeout 300ms set /a x")
-        .fails(exit::CONNECTION, &["zk: /a", "no reply in time; the request may have been applied"]);
+    outcome.fails(exit::CONNECTION, &["zk: /a", "no reply in time; the request may have been applied"]);
 
     assert_eq!(zk.ok("get /a"), "x");
 }
 
 #[test]
 fn a_timed_out_read_is_not_reported_as_possibly_applied() {
-    let (server, zk) = in_memory();
     for (line, op) in [("get /", OpCode::GetData), ("ls -R /", OpCode::GetChildren2)] {
-        server.swallow_reply(op);
-
-        let outcome = zk.run(&format!("--timeout 300ms {line}"));
+        let outcome = with_growing_timeout(|timeout| {
+            let (server, zk) = in_memory();
+            server.swallow_reply(op);
+            let outcome = zk.run(&format!("--timeout {timeout} {line}"));
+            server.requests().contains_key(&op).then_some(outcome)
+        });
 
         assert_eq!(outcome.code, Some(exit::CONNECTION), "{outcome}");
         // For a write, "; the request may have been applied" would come before the parenthesis.
@@ -221,8 +230,7 @@ fn the_error_identifies_an_http_server() {
         }
     });
 
-    zk.run("--timeout 2s ls /")
-        .fails(exit::CONNECTION, &["the answer is HTTP", "did not answer in ZooKeeper's protocol"]);
+    zk.times_out("ls /", exit::CONNECTION, &["the answer is HTTP", "did not answer in ZooKeeper's protocol"]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod input;
 #[cfg(unix)]
 mod interactive;
 mod prelude;
+mod reply_hook;
 #[cfg(unix)]
 mod restoring;
 #[cfg(unix)]
@@ -27,6 +28,7 @@ mod server_files;
 mod server_memory;
 mod slips;
 mod support;
+mod timeouts;
 #[cfg(unix)]
 mod tour;
 mod writes;

@@ -25,4 +25,4 @@ pub(crate) use zk_testing::{
 };
 pub(crate) use zk_tests::program::wait_until;
 
-pub(crate) use crate::{exit, support::*};
+pub(crate) use crate::{exit, support::*, timeouts::*};

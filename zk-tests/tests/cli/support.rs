@@ -94,7 +94,11 @@ impl Zk {
     /// Runs a command line on a terminal, without any input. The terminal shows standard error too.
     pub(crate) fn on_terminal(&self, line: &str) -> Outcome {
         let line = format!("{} -s {} {line}", crate::zk_binary(), self.servers);
-        Outcome::of(terminal_command(&line).stdin(Stdio::null()).output().unwrap())
+        let mut output = terminal_command(&line).stdin(Stdio::null()).output().unwrap();
+        if let Ok(shown) = std::str::from_utf8(&output.stdout) {
+            output.stdout = without_slow_connect_notes(shown).into_bytes();
+        }
+        Outcome::of(output)
     }
 
     /// Runs a command line that must succeed, with nothing on standard error. Returns its output.
@@ -189,6 +193,15 @@ pub(crate) fn json_lines(lines: &str) -> Vec<Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
 }
 
+/// Returns whether `zk` prints this line because connecting is slow, as on a busy machine.
+fn is_slow_connect_note(line: &str) -> bool {
+    line.starts_with("zk: no session yet; ")
+}
+
+pub(crate) fn without_slow_connect_notes(text: &str) -> String {
+    text.split_inclusive('\n').filter(|line| !is_slow_connect_note(line)).collect()
+}
+
 pub(crate) struct Outcome {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
@@ -197,10 +210,7 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn of(output: Output) -> Self {
-        // Remove the notice that `zk` prints when connecting is slow, as on a busy machine.
-        let is_of_interest = |line: &&str| !line.starts_with("zk: no session yet; ");
-        let stderr = String::from_utf8(output.stderr).unwrap();
-        let stderr = stderr.split_inclusive('\n').filter(is_of_interest).collect();
+        let stderr = without_slow_connect_notes(&String::from_utf8(output.stderr).unwrap());
         Self { code: output.status.code(), stdout: output.stdout, stderr }
     }
 
@@ -284,7 +294,12 @@ impl Running {
         next_line(self.stdout.as_mut().unwrap())
     }
 
+    /// Reads a line of standard error, skipping notes about a slow connect.
     pub(crate) fn stderr_line(&mut self) -> String {
+        std::iter::repeat_with(|| self.unfiltered_stderr_line()).find(|line| !is_slow_connect_note(line)).unwrap()
+    }
+
+    pub(crate) fn unfiltered_stderr_line(&mut self) -> String {
         next_line(self.stderr.as_mut().unwrap())
     }
 
@@ -306,7 +321,7 @@ impl Running {
         let status = self.child.wait().unwrap();
         let mut stderr = String::new();
         self.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
-        Exited { status, stderr }
+        Exited { status, stderr: without_slow_connect_notes(&stderr) }
     }
 }
 

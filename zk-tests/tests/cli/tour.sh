@@ -35,9 +35,10 @@ prints host=db2 zk get /config/db
 
 # Waiting, and being told.
 zk wait /config/db --data host=db2
-fails 124 zk wait /config/none --timeout 100ms
+# The timeout also limits connecting, so it leaves time for that.
+fails 124 zk wait /config/none --timeout 5s
 zk watch /config -n 1 -- sh -c "echo \"\$ZK_EVENT\" > '$work/event'" 2>"$work/watching" &
-until grep -q watching "$work/watching"; do :; done
+until grep -q watching "$work/watching"; do kill -0 $!; sleep 0.01; done
 zk create /config/new >/dev/null
 wait $!
 prints NodeChildrenChanged cat "$work/event"

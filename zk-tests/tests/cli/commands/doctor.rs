@@ -295,7 +295,7 @@ fn the_status_of_clickhouse_keeper_is_understood() {
     assert_eq!(answer["mode"], "leader");
     assert_eq!(answer["zxid"], "0x2a");
     assert_eq!(answer["sent"], 40);
-    let report = zk.run("--timeout 2s doctor");
+    let report = zk.run("doctor");
     assert!(report.stdout_text().contains(" leader v24.8.4.13 "), "{report}");
 }
 
@@ -305,7 +305,7 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
     // a leader expires them, and a new leader restarts their timeouts.
     let server = fake_server(&[("mntr", "zk_max_leader_unavailable_time\t12000\n")]);
 
-    let report = Report::run(&Zk::on(&server), "--timeout 2s --session-timeout 4s");
+    let report = Report::run(&Zk::on(&server), "--session-timeout 4s");
 
     let text = report.finding_about("long-election", &server)["text"].as_str().unwrap();
     assert!(text.contains("12 s without a leader") && text.contains("sessions outlast that"), "{text}");
@@ -318,10 +318,10 @@ fn a_sync_limit_longer_than_late_write_wait_is_reported() {
     let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
     let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
 
-    let text = finding("--timeout 1s").unwrap()["text"].to_string();
+    let text = finding("").unwrap()["text"].to_string();
 
     assert!(text.contains("22 s late, but clients wait 12 s"), "{text}");
-    assert_eq!(finding("--timeout 1s --late-write-wait 22s"), None);
+    assert_eq!(finding("--late-write-wait 22s"), None);
 }
 
 #[test]

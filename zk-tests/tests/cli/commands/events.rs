@@ -290,9 +290,9 @@ fn a_wait_that_times_out_exits_with_124() {
     let (_server, zk) = in_memory();
     zk.ok("create /a x");
 
-    zk.run("wait /b --timeout 200ms").fails(exit::TIMED_OUT, &["zk: /b: the node does not exist after 200ms"]);
-    zk.run("wait /a --gone --timeout 200ms").fails(exit::TIMED_OUT, &["the node still exists"]);
-    zk.run("wait /a --data y --timeout 200ms").fails(exit::TIMED_OUT, &["the node does not have this data"]);
+    zk.times_out("wait /b", exit::TIMED_OUT, &["zk: /b: the node does not exist after TIMEOUT"]);
+    zk.times_out("wait /a --gone", exit::TIMED_OUT, &["the node still exists"]);
+    zk.times_out("wait /a --data y", exit::TIMED_OUT, &["the node does not have this data"]);
 }
 
 #[test]

@@ -147,17 +147,17 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
 fn the_grace_period_ends_before_the_session_may_expire() {
     let (server, zk) = in_memory();
     let mut holders = ["lock /a", "elect /b"]
-        .map(|line| start_script(&zk, &format!("--session-timeout 20s {line} --grace 4s"), EXITS_ON_SIGNAL));
+        .map(|line| start_script(&zk, &format!("--session-timeout 40s {line} --grace 8s"), EXITS_ON_SIGNAL));
     holders.iter_mut().for_each(|running| _ = running.stdout_line());
 
     server.pause();
     let paused = std::time::Instant::now();
 
     assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["signalled"; 2]);
-    // Without replies, `zk` trusts the lock for three quarters of the session timeout: 15 s. The
-    // command needs its 4 s of `--grace` before that, so the signal is due within 11 s. Allow 1 s
+    // Without replies, `zk` trusts the lock for three quarters of the session timeout: 30 s. The
+    // command needs its 8 s of `--grace` before that, so the signal is due within 22 s. Allow 2 s
     // of delay.
-    assert!(paused.elapsed() < Duration::from_secs(12), "the signal came too late for the grace period");
+    assert!(paused.elapsed() < Duration::from_secs(24), "the signal came too late for the grace period");
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn on_loss_warn_lets_the_command_continue() {
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 8s lock /a --grace 1900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
     server.refuse_connections(true);
@@ -224,7 +224,7 @@ fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     server.refuse_connections(false);
 
     // A second client waits for a whole session timeout, and still does not get the lock.
-    assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
+    assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 8s", "true")).code, Some(exit::TIMED_OUT));
     assert!(server.get(&node).is_some());
     running.close_stdin();
     assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED));
@@ -421,7 +421,7 @@ fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
     // `zk` warns if `--grace` is a quarter of the session timeout or more, so keep it short.
-    let mut running = start_script(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 100ms", WAITS_FOR_STDIN);
     running.stdout_line();
 
     running.signal("STOP");

@@ -63,11 +63,15 @@ fn more_sessions_are_opened_only_for_the_acls_of_a_large_tree() {
 
 #[test]
 fn an_acl_read_that_times_out_is_not_retried() {
-    let (server, zk) = in_memory();
-    zk.ok(CREATE_WITHOUT_ACL_READ);
-    server.swallow_reply(OpCode::GetAcl);
+    let (server, outcome) = with_growing_timeout(|timeout| {
+        let (server, zk) = in_memory();
+        zk.ok(CREATE_WITHOUT_ACL_READ);
+        server.swallow_reply(OpCode::GetAcl);
+        let outcome = zk.run(&format!("--timeout {timeout} cp /t /u"));
+        server.requests().contains_key(&OpCode::GetAcl).then_some((server, outcome))
+    });
 
-    zk.run("--timeout 300ms cp /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
+    outcome.fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
 
     // Only a read that fails in an extra session is retried. This small tree has no such session.
     assert_eq!(server.requests()[&OpCode::GetAcl], 1);
@@ -75,19 +79,23 @@ fn an_acl_read_that_times_out_is_not_retried() {
 
 #[test]
 fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
-    let (server, zk) = in_memory();
-    zk.ok(CREATE_WITHOUT_ACL_READ);
-    let client = zk_blocking::connect(&server.connect_string()).unwrap();
-    // Enough children for the walk to batch its reads.
-    for child in 0..200 {
-        Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
-    }
-    // With `--small-nodes`, the walk reads the children in a `multiRead`. When that times out, `zk`
-    // has read the data of `/t`, but not its ACL. It must not request the ACL now: on an
-    // unresponsive server, that would take another timeout.
-    server.swallow_reply(OpCode::MultiRead);
+    let (server, outcome) = with_growing_timeout(|timeout| {
+        let (server, zk) = in_memory();
+        zk.ok(CREATE_WITHOUT_ACL_READ);
+        let client = zk_blocking::connect(&server.connect_string()).unwrap();
+        // Enough children for the walk to batch its reads.
+        for child in 0..200 {
+            Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
+        }
+        // With `--small-nodes`, the walk reads the children in a `multiRead`. When that times out,
+        // `zk` has read the data of `/t`, but not its ACL. It must not request the ACL now: on an
+        // unresponsive server, that would take another timeout.
+        server.swallow_reply(OpCode::MultiRead);
+        let outcome = zk.run(&format!("--timeout {timeout} --small-nodes 1K cp -r /t /u"));
+        server.requests().contains_key(&OpCode::MultiRead).then_some((server, outcome))
+    });
 
-    zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
+    outcome.fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
 
     assert_eq!(server.requests().get(&OpCode::GetAcl), None);
 }

@@ -139,7 +139,7 @@ fn an_age_without_a_unit_means_seconds_and_warns_before_the_first_node() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
 
-    let joined = zk.run_in_bash("zk find /a --newer 3600 2>&1").ok();
+    let joined = without_slow_connect_notes(&zk.run_in_bash("zk find /a --newer 3600 2>&1").ok());
 
     assert_eq!(joined, "zk: warning: --newer 3600 means 3600 seconds: write 3600d for days, or 3600s\n/a\n");
     zk.run("find /a --older 3600").warns(&["--older 3600 means 3600 seconds"]);

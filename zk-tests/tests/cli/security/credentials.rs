@@ -30,7 +30,7 @@ fn tls_uses_the_given_files() {
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
     // `tls://` needs the TLS options.
-    by_scheme.run("--timeout 300ms get /a").fails(exit::CONNECTION, &["not configured for it"]);
+    by_scheme.times_out("get /a", exit::CONNECTION, &["not configured for it"]);
     by_scheme.run("ruok").fails(exit::USAGE, &["plain-text port", "tls://127.0.0.1"]);
 }
 
@@ -43,8 +43,8 @@ fn an_untrusted_server_gets_no_request() {
     let other = temp_file("other.pem", Authority::new("another").pem().as_bytes());
     let empty_crl = temp_file("none.crl", b"");
 
-    zk.run(&format!("--timeout 300ms --tls-ca {trusted} ls")).fails(exit::CONNECTION, &["not valid for name"]);
-    zk.run(&format!("--timeout 300ms --tls-ca {other} ls")).fails(exit::CONNECTION, &["UnknownIssuer"]);
+    zk.times_out(&format!("--tls-ca {trusted} ls"), exit::CONNECTION, &["not valid for name"]);
+    zk.times_out(&format!("--tls-ca {other} ls"), exit::CONNECTION, &["UnknownIssuer"]);
     assert_eq!(zk.ok(&format!("--tls-ca {trusted} --tls-name elsewhere ls /")), "zookeeper\n");
     // Unusable settings fail before connecting: a missing file, a file that contains no revocation
     // list, and a certificate without its key.

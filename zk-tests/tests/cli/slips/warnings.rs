@@ -66,7 +66,7 @@ fn in_joined_outputs_a_warning_follows_the_result_on_a_line_of_its_own() {
     zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
     zk.ok("create /value data");
     let assert_lines = |script: &str, results: &[&str]| {
-        let joined = zk.run_in_bash(&format!("{script} 2>&1")).ok();
+        let joined = without_slow_connect_notes(&zk.run_in_bash(&format!("{script} 2>&1")).ok());
         let (warnings, others): (Vec<_>, Vec<_>) = joined.lines().partition(|line| line.starts_with("zk: warning: "));
         assert!(warnings.len() == 1 && others == results && joined.starts_with(results[0]), "{joined}");
     };

@@ -83,8 +83,8 @@ fn an_interrupted_import_leaves_extra_access_only_for_the_importer() {
     });
     let export = export_of_secret_nodes(&["/", "/a", "/a/b"]);
 
-    let outcome =
-        Zk::on(proxy.connect_string()).run_with_stdin(&format!("{AUTH_AS_EVE} --timeout 2s import /t"), export.clone());
+    let outcome = Zk::on(proxy.connect_string())
+        .run_with_stdin(&format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import /t"), export.clone());
 
     // `zk` writes the root `/t` alone first, and gets a reply to only that write. `/t` and `/t/a`
     // need a temporary entry, so that eve can create their children. The leaf `/t/a/b` needs none.
@@ -205,7 +205,7 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
     let proxy = proxy_with_reply_hook(server.address(), |op| {
         if op == OpCode::SetAcl { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
     });
-    let line = format!("{AUTH_AS_EVE} --timeout 2s import /t");
+    let line = format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import /t");
     Zk::on(proxy.connect_string()).run_with_stdin(&line, export.clone()).fails(exit::CONNECTION, &["keep an entry"]);
 
     let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_EVE} import --overwrite /t"), export));

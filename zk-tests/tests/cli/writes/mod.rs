@@ -16,7 +16,6 @@ mod migration;
 mod moving;
 #[cfg(unix)]
 mod random;
-mod reply_hook;
 #[cfg(unix)]
 mod safeguards;
 #[cfg(unix)]
@@ -25,8 +24,10 @@ mod validation;
 
 use zk_blocking::{AuthInfo, acl::digest_id};
 
-use self::reply_hook::{ReplyAction, proxy_with_reply_hook};
-use crate::prelude::*;
+use crate::{
+    prelude::*,
+    reply_hook::{ReplyAction, proxy_with_reply_hook},
+};
 
 const AUTH_AS_SUPER: &str = "--auth digest:super:test";
 const AUTH_AS_EVE: &str = "--auth digest:eve:pw";

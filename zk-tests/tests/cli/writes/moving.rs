@@ -246,7 +246,7 @@ fn an_interrupted_move_says_how_to_finish_it() {
     let finish = ["cp -r --overwrite /a /b", "rm -r /a"];
 
     Zk::on(proxy.connect_string())
-        .run(&format!("{SMALL_REQUESTS} --timeout 2s mv /a /b"))
+        .run(&format!("{SMALL_REQUESTS} --timeout {OUTAGE_TIMEOUT} mv /a /b"))
         .fails(exit::CONNECTION, &finish);
 
     assert_eq!(finish.map(|line| zk.ok(line)), ["", ""]);

@@ -385,7 +385,6 @@ fn a_failure_names_its_side_and_server() {
     zk.run("cp /a /x/y").fails(exit::NO_NODE, &[&format!("(server {old}, target)")]);
     zk.run("--json cp /x /y").fails(exit::NO_NODE, &[r#""side":"source""#]);
     let unreachable = format!("(server {}, target)", on_closed_port.servers());
-    zk.run(&format!("--timeout 1s mirror /a /a --other {}", on_closed_port.servers()))
-        .fails(exit::CONNECTION, &[&unreachable]);
-    on_closed_port.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(exit::CONNECTION, &["(source)"]);
+    zk.times_out(&format!("mirror /a /a --other {}", on_closed_port.servers()), exit::CONNECTION, &[&unreachable]);
+    on_closed_port.times_out(&format!("mirror /a /a --other {new}"), exit::CONNECTION, &["(source)"]);
 }

@@ -30,11 +30,6 @@ fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} find /a --acl world:anyone:w")), "");
 }
 
-/// Reads a line of standard error, skipping notes about a slow connect.
-fn next_message(running: &mut Running) -> String {
-    std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap()
-}
-
 /// A command whose first write was applied, but whose reply a proxy withholds.
 struct StalledCommand {
     running: Running,
@@ -64,7 +59,8 @@ fn stall_after_first_write(line: &str, timeout: &str) -> StalledCommand {
     command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
     command.args(["zk", "--timeout", timeout]).args(line.split(' '));
     let running = Running::of(command);
-    StalledCommand { running, outage_trigger: first_write.recv().unwrap(), _proxy: proxy }
+    let outage_trigger = first_write.recv_timeout(Duration::from_secs(60)).expect("the command writes");
+    StalledCommand { running, outage_trigger, _proxy: proxy }
 }
 
 fn assert_signal_is_reported(line: &str, message: &str) {
@@ -73,7 +69,7 @@ fn assert_signal_is_reported(line: &str, message: &str) {
 
         stalled.running.signal(name);
         // Wait until `zk` has reacted to the signal, so that the outage cannot end it first.
-        let first_message = next_message(&mut stalled.running);
+        let first_message = stalled.running.stderr_line();
         drop(stalled.outage_trigger);
 
         let Exited { status, stderr: rest } = stalled.running.wait_for_exit();
@@ -84,7 +80,7 @@ fn assert_signal_is_reported(line: &str, message: &str) {
 }
 
 fn assert_outage_is_reported(line: &str, message: &str) {
-    let stalled = stall_after_first_write(line, "2s");
+    let stalled = stall_after_first_write(line, OUTAGE_TIMEOUT);
 
     drop(stalled.outage_trigger);
 
@@ -132,7 +128,7 @@ fn a_closed_stdout_does_not_change_the_exit_code() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 1);
     let closed = ClosedPort::new();
-    let with_one_down = format!("-s {},{} --timeout 2s", zk.servers(), closed.address);
+    let with_one_down = format!("-s {},{}", zk.servers(), closed.address);
     for (line, code) in [
         ("diff /a /a/000", exit::CONFLICT),
         (&format!("{with_one_down} doctor"), exit::PROBLEMS_FOUND),
@@ -162,7 +158,7 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
 
     running.signal("TERM");
 
-    let message = next_message(&mut running);
+    let message = running.stderr_line();
     let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
     // The first number in the message is an upper bound on the nodes that were printed.
     let reported_max: usize = message.split(' ').find_map(|word| word.parse().ok()).unwrap();

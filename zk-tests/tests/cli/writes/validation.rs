@@ -204,13 +204,18 @@ fn commands_begin_with_a_sync_and_time_out_if_the_server_then_becomes_unreachabl
         [("get /", exit::CONNECTION), ("lock --try /a -- true", exit::ZK_FAILED), ("lock --show /a", exit::ZK_FAILED)]
     {
         // The server becomes unreachable at the first `sync`, so only a command that syncs fails.
-        let mut is_synced = false;
-        let proxy = proxy_with_reply_hook(server.address(), move |op| {
-            is_synced |= op == OpCode::Sync;
-            if is_synced { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
+        let outcome = with_growing_timeout(|timeout| {
+            let mut is_synced = false;
+            let proxy = proxy_with_reply_hook(server.address(), move |op| {
+                is_synced |= op == OpCode::Sync;
+                if is_synced { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
+            });
+
+            let outcome = Zk::on(proxy.connect_string()).run(&format!("--timeout {timeout} {line}"));
+            (!outcome.stderr.contains("no session within")).then_some(outcome)
         });
 
         // Each timeout message has these words, as in "no reply in time".
-        Zk::on(proxy.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);
+        outcome.fails(code, &["in time"]);
     }
 }

@@ -6,7 +6,7 @@ use zk_proto::code::OpCode;
 use zk_testing::ensemble::{Proxy, read_frame};
 
 /// What happens to the reply to a request that the server has applied.
-pub(super) enum ReplyAction {
+pub(crate) enum ReplyAction {
     Forward,
     /// Closes the connection instead.
     Disconnect,
@@ -19,7 +19,7 @@ pub(super) enum ReplyAction {
 ///
 /// The server must send no watch events, because the proxy treats the server's next frame as the
 /// reply.
-pub(super) fn proxy_with_reply_hook(
+pub(crate) fn proxy_with_reply_hook(
     server: SocketAddr,
     hook: impl FnMut(OpCode) -> ReplyAction + Send + 'static,
 ) -> Proxy {
