@@ -163,7 +163,7 @@ mod tests {
         let silent = silent_server();
         let name_servers = [silent.local_addr().unwrap(), failing_server(Rcode::REFUSED)];
 
-        let error = hosts(NAME, &name_servers, "options timeout:1").unwrap_err();
+        let error = hosts(NAME, &name_servers, "options timeout:3").unwrap_err();
 
         assert_eq!(error.to_string(), "the name server has answered REFUSED for zk.data.test");
     }

@@ -76,7 +76,7 @@ fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Outcome {
 #[test]
 fn connect_error_includes_the_connector_error() -> Outcome {
     let connector = Connector::new(|_, _| async { Err::<TcpStream, _>(io::Error::other("the proxy says no")) });
-    let builder = zk_async_std::builder("zk1.not-known-here")?.connect_timeout(std::time::Duration::from_millis(100));
+    let builder = zk_async_std::builder("zk1.not-known-here")?.fail_fast();
 
     let refused = task::block_on(builder.with_runtime(connector).connect()).unwrap_err();
 

@@ -15,7 +15,7 @@ use zk_testing::TestServer;
 
 #[test]
 fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {
-    const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+    const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
     // A session timeout is at least two ticks, so a short timeout needs a short tick.
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);

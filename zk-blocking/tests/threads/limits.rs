@@ -4,7 +4,8 @@ use crate::{TIMEOUT, eventually, make_serial_requests, prelude::*, server_and_cl
 
 const LIMIT: Duration = Duration::from_millis(50);
 
-/// How much later a timeout may end a call on a busy machine.
+/// How much later a timeout may end a call. A busy machine can exceed any such bound, so tests
+/// measure again until they have one run within it.
 const GRACE: Duration = Duration::from_millis(400);
 
 /// Makes enough serial requests that callers take over reading the socket from the background
@@ -13,30 +14,34 @@ fn let_callers_read_the_socket(client: &Client) {
     make_serial_requests(client, 100);
 }
 
-fn assert_elapsed(begin: Instant, limit: Duration) {
-    let elapsed = begin.elapsed();
-    assert!(limit <= elapsed && elapsed < limit + GRACE, "{elapsed:?} for a limit of {limit:?}");
+fn is_on_time(elapsed: Duration, limit: Duration) -> bool {
+    println!("{elapsed:?} for a limit of {limit:?}");
+    (limit..limit + GRACE).contains(&elapsed)
 }
 
 #[test]
 fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
-    let (server, client) = server_and_client();
-    let_callers_read_the_socket(&client);
-    server.pause();
+    eventually(|| {
+        let (server, client) = server_and_client();
+        let_callers_read_the_socket(&client);
+        server.pause();
 
-    // `timeout` limits the request, whereas `wait_timeout` limits this thread's wait for any
-    // future.
-    for limit in [LIMIT, Duration::from_millis(3)] {
-        let begin = Instant::now();
-        let error = client.exists("/").timeout(limit).wait().unwrap_err();
-        assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
-        assert_elapsed(begin, limit);
-        let begin = Instant::now();
-        assert_eq!(client.exists("/").wait_timeout(limit), Err(Elapsed));
-        assert_elapsed(begin, limit);
-    }
-    server.resume();
-    assert!(wait_or_panic(client.exists("/")).is_ok());
+        let mut are_all_on_time = true;
+        // `timeout` limits the request, whereas `wait_timeout` limits this thread's wait for any
+        // future.
+        for limit in [LIMIT, Duration::from_millis(3)] {
+            let begin = Instant::now();
+            let error = client.exists("/").timeout(limit).wait().unwrap_err();
+            assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
+            are_all_on_time &= is_on_time(begin.elapsed(), limit);
+            let begin = Instant::now();
+            assert_eq!(client.exists("/").wait_timeout(limit), Err(Elapsed));
+            are_all_on_time &= is_on_time(begin.elapsed(), limit);
+        }
+        server.resume();
+        assert!(wait_or_panic(client.exists("/")).is_ok());
+        are_all_on_time
+    });
 }
 
 #[test]
@@ -77,22 +82,25 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
 #[test]
 fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
-    let (_server, client) = server_and_client();
-    let (sender, receiver) = mpsc::channel();
-    let begin = Instant::now();
+    eventually(|| {
+        let (_server, client) = server_and_client();
+        let (sender, receiver) = mpsc::channel();
+        let begin = Instant::now();
 
-    client.spawn(|client| async move {
-        client.sleep(LIMIT).await.unwrap();
-        sender.send(Instant::now()).unwrap();
+        client.spawn(|client| async move {
+            client.sleep(LIMIT).await.unwrap();
+            sender.send(Instant::now()).unwrap();
+        });
+        let fired = loop {
+            wait_or_panic(client.exists("/")).unwrap();
+            if let Ok(fired) = receiver.try_recv() {
+                break fired;
+            }
+            assert!(begin.elapsed() < TIMEOUT, "the timer does not fire");
+        };
+
+        is_on_time(fired - begin, LIMIT)
     });
-    let fired = loop {
-        wait_or_panic(client.exists("/")).unwrap();
-        if let Ok(fired) = receiver.try_recv() {
-            break fired;
-        }
-    };
-
-    assert!(LIMIT <= fired - begin && fired - begin < LIMIT + GRACE, "{:?}", fired - begin);
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn a_connector_gets_names_unresolved() -> Outcome {
 #[test]
 fn connect_error_includes_the_connector_error() -> Outcome {
     let connector = Connector::new(|_, _| Err(io::Error::other("the proxy says no")));
-    let builder = zk_blocking::builder("zk1.not-known-here")?.connect_timeout(Duration::from_millis(100));
+    let builder = zk_blocking::builder("zk1.not-known-here")?.fail_fast();
 
     let refused = builder.with_runtime(connector).connect().wait().unwrap_err();
 

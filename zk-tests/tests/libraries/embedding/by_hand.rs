@@ -1,6 +1,13 @@
 //! Loops that drive a session by hand: one thread with blocking sockets, and calloop.
 
-use std::{sync::Arc, task::Waker, thread, time::Duration};
+use std::{
+    io::{self, Write},
+    net::TcpStream,
+    sync::Arc,
+    task::Waker,
+    thread,
+    time::Duration,
+};
 
 use calloop::EventLoop;
 use zk_proto::{
@@ -9,10 +16,13 @@ use zk_proto::{
     code::OpCode,
     session::End,
 };
-use zk_testing::TestServer;
+use zk_testing::{
+    TestServer,
+    ensemble::{Proxy, read_frame},
+};
 
 use super::{
-    assert_no_sessions_or_nodes,
+    SHORT_SESSION_TIMEOUT, assert_no_sessions_or_nodes,
     calloop_loop::{self, LoopWaker, ZooKeeper},
     one_thread, refusing_address, survive_a_cut_and_silence,
 };
@@ -31,15 +41,30 @@ fn the_examples_skip_unreachable_servers_and_clean_up() {
     assert_no_sessions_or_nodes(&server);
 }
 
+fn withhold_replies_until_a_ping(mut client: &TcpStream, mut server: &TcpStream) -> io::Result<()> {
+    // The handshake.
+    server.write_all(&read_frame(client)?)?;
+    client.write_all(&read_frame(server)?)?;
+    loop {
+        let request = read_frame(client)?;
+        server.write_all(&request)?;
+        // The opcode follows the length and the xid.
+        if OpCode::from(i32::from_be_bytes(request[8..12].try_into().unwrap())) == OpCode::Ping {
+            break;
+        }
+    }
+    thread::scope(|scope| {
+        scope.spawn(move || io::copy(&mut client, &mut server));
+        io::copy(&mut server, &mut client).map(drop)
+    })
+}
+
 #[test]
 fn heartbeats_go_out_while_replies_are_late() {
-    let tick = Duration::from_millis(50);
-    let server = TestServer::builder().tick_time(tick).max_session_timeout(tick * 20).start().unwrap();
-    // Replies take 400 ms, and the session timeout is 1 s. A heartbeat is due within 333 ms, and
-    // the client gives up the connection only after 667 ms.
-    server.delay_replies(tick * 8);
+    let server = TestServer::start().unwrap();
+    let proxy = Proxy::start_with(server.address(), withhold_replies_until_a_ping).unwrap();
 
-    assert_eq!(one_thread::run(&server.connect_string()).unwrap(), End::Closed);
+    assert_eq!(one_thread::run(&proxy.connect_string()).unwrap(), End::Closed);
 
     assert!(server.requests().contains_key(&OpCode::Ping), "{:?}", server.requests());
     assert_no_sessions_or_nodes(&server);
@@ -47,7 +72,7 @@ fn heartbeats_go_out_while_replies_are_late() {
 
 /// Drives a client in calloop's loop, while the test uses it in another thread.
 fn with_client(servers: &str, test: impl FnOnce(Client) + Send + 'static) -> End {
-    let builder = Builder::new(servers).unwrap().session_timeout(Duration::from_secs(1));
+    let builder = Builder::new(servers).unwrap().session_timeout(SHORT_SESSION_TIMEOUT);
     let (client, driver) = builder.build([7; 32]);
     let testing = thread::spawn(|| test(client));
     let end = run_calloop(driver);
@@ -71,9 +96,7 @@ pub(super) fn run_calloop(driver: Driver) -> End {
 
 #[test]
 fn a_client_in_a_calloop_survives_a_cut_connection_and_leaves_a_silent_server() {
-    // A session timeout is at least two ticks, so the client's 1 s needs a short tick.
-    let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
-    let server = Arc::new(server);
+    let server = Arc::new(TestServer::start().unwrap());
 
     let end = with_client(&server.connect_string(), {
         let server = server.clone();

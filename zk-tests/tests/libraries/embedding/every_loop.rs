@@ -27,6 +27,7 @@ use zk_proto::{
 use zk_testing::TestServer;
 
 use super::{
+    SHORT_SESSION_TIMEOUT,
     by_hand::run_calloop,
     compio_io::OnCompio,
     mio_loop,
@@ -207,7 +208,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
 fn a_guard_ends_in_time_while_its_loop_is_blocked() {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let check = |name: &str, start: StartClient| {
-        let client = start(&server.connect_string(), Duration::from_secs(2));
+        let client = start(&server.connect_string(), SHORT_SESSION_TIMEOUT);
         let guard = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
         let (unblock, blocked) = mpsc::channel::<()>();
         // The task runs in the client's loop, and blocks that loop until `unblock` is dropped.

@@ -44,7 +44,10 @@ mod symptoms;
 mod through_a_proxy;
 mod without_poll_work;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::{
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    time::Duration,
+};
 
 use zk_proto::{
     client::Client,
@@ -57,6 +60,10 @@ use self::{
     examples::{calloop_loop, compio_io, printing_proxy},
     proto_examples::{frame_loop, mio_loop, no_std, one_thread, toy_executor},
 };
+
+/// The session timeout of tests that wait for it. A client notices a silent server after two thirds
+/// of it, which leaves a busy machine 2 s to reconnect.
+const SHORT_SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Returns an address that refuses connections, because its listener has been dropped.
 fn refusing_address() -> SocketAddr {

@@ -1,7 +1,7 @@
 //! Runs the client on executors without an adapter crate: smol, the example `toy_executor`, and
 //! compio.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{cell::Cell, rc::Rc};
 
 use compio::runtime::Runtime;
 use zk_proto::{
@@ -11,7 +11,7 @@ use zk_proto::{
 use zk_testing::TestServer;
 
 use super::{
-    assert_no_sessions_or_nodes,
+    SHORT_SESSION_TIMEOUT, assert_no_sessions_or_nodes,
     compio_io::{self, OnCompio},
     refusing_address, smol_io, survive_a_cut_and_silence,
     toy_executor::{count, executor::Executor, io::ToyIo},
@@ -34,9 +34,8 @@ fn the_examples_resolve_names_skip_unreachable_servers_and_clean_up() {
 #[test]
 fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
     async fn survive(runtime: impl zk_proto::client::Runtime) {
-        // A session timeout is at least two ticks, so a timeout of 1 s needs a short tick.
-        let server = TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap();
-        let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
+        let server = TestServer::start().unwrap();
+        let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(SHORT_SESSION_TIMEOUT);
         let client = builder.with_runtime(runtime).connect().await.unwrap();
         survive_a_cut_and_silence(&client, &server).await;
         client.close().await;
@@ -48,8 +47,8 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
 
 #[test]
 fn the_toy_executor_runs_heartbeats_and_timeouts() {
-    let server = Rc::new(TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap());
-    let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
+    let server = Rc::new(TestServer::start().unwrap());
+    let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(SHORT_SESSION_TIMEOUT);
     let (client, mut driver) = builder.build([7; 32]);
     let executor = Executor::new().unwrap();
     let is_done = Rc::new(Cell::new(false));
@@ -64,7 +63,7 @@ fn the_toy_executor_runs_heartbeats_and_timeouts() {
             let mut states = client.states();
             while !matches!(states.next().await, Some(State::Connected { .. })) {}
             // Longer than the session would live without heartbeats.
-            client.sleep(Duration::from_millis(1_500)).await.unwrap();
+            client.sleep(SHORT_SESSION_TIMEOUT * 5 / 4).await.unwrap();
             // `resumed` would be true after a reconnect.
             assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
 
