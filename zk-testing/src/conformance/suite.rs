@@ -11,7 +11,7 @@ use std::{
     collections::BTreeSet,
     env,
     process::ExitCode,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -237,8 +237,20 @@ fn trial<A: Adapter>(
 }
 
 /// Runs a test in a thread of this name, so that panic messages begin with it.
+///
+/// Prints the name of a slow test, as the standard harness does. A scenario that blocks its thread
+/// never notices its time limit.
 fn run_in_named_thread(name: String, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
-    let thread = thread::Builder::new().name(name).spawn(body).expect("failed to spawn the test thread");
+    const SLOW: Duration = Duration::from_secs(60);
+    let (running, ended) = mpsc::channel::<()>();
+    let thread = thread::Builder::new().name(name.clone()).spawn(move || {
+        let _running = running;
+        body();
+    });
+    let thread = thread.expect("failed to spawn the test thread");
+    if ended.recv_timeout(SLOW) == Err(mpsc::RecvTimeoutError::Timeout) {
+        eprintln!("test {name} has been running for over {SLOW:?}");
+    }
     thread.join().map_err(|payload| panic_message(&*payload))
 }
 

@@ -8,15 +8,21 @@ use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     thread,
+    time::Duration,
 };
 
+use zk_blocking::Wait;
 use zk_proto::{
     client::{Builder, Client},
     session::End,
 };
 use zk_testing::TestServer;
+use zk_tests::program::wait_until;
 
 use super::{assert_no_sessions_or_nodes, mio_loop, refusing_address};
+
+/// The longest wait for a line or a reply, so that a stalled service fails its test.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the service while `test` visits it, and closes its client afterwards.
 /// The connect string makes the client resolve `localhost`, and skip an address that refuses
@@ -34,6 +40,7 @@ fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
     test(address, &client, &server);
     // The call starts closing, even if its future is never polled.
     drop(client.close());
+    wait_until("the service ends", || service.is_finished());
     assert_eq!(service.join().unwrap(), Ok(End::Closed));
     assert_no_sessions_or_nodes(&server);
 }
@@ -47,14 +54,16 @@ struct Visitor {
 impl Visitor {
     fn connect(service: SocketAddr) -> Self {
         let stream = TcpStream::connect(service).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let lines = BufReader::new(stream.try_clone().unwrap()).lines();
         let mut visitor = Self { stream, lines };
         assert_eq!(visitor.read_line(), "hello");
         visitor
     }
 
+    #[track_caller]
     fn read_line(&mut self) -> String {
-        self.lines.next().unwrap().unwrap()
+        self.lines.next().expect("the connection stays open").expect("a line arrives in time")
     }
 }
 
@@ -87,10 +96,10 @@ fn changes_reach_visitors_after_a_reconnect() {
             let text = format!("round {round}");
             // The write may go out on the connection that was just cut, and be lost. Retry until
             // the server has the text.
-            let stored = || server.get("/greeting").and_then(|(data, _)| data);
-            while stored().as_deref() != Some(text.as_bytes()) {
-                _ = smol::block_on(client.set_data("/greeting", text.as_bytes()).send());
-            }
+            wait_until("the write is applied", || {
+                _ = client.set_data("/greeting", text.as_bytes()).wait_timeout(TIMEOUT);
+                server.get("/greeting").and_then(|(data, _)| data).as_deref() == Some(text.as_bytes())
+            });
             assert_eq!(visitor.read_line(), text);
         }
     });
@@ -100,7 +109,7 @@ fn changes_reach_visitors_after_a_reconnect() {
 fn the_service_survives_a_session_expiry() {
     with_service(|service, client, server| {
         let mut visitor = Visitor::connect(service);
-        smol::block_on(client.set_data("/greeting", b"before").send()).unwrap();
+        client.set_data("/greeting", b"before").wait_timeout(TIMEOUT).unwrap().unwrap();
         assert_eq!(visitor.read_line(), "before");
 
         server.expire_sessions();
@@ -115,7 +124,7 @@ fn a_large_node_passes_in_pieces_through_all_sockets() {
     with_service(|service, client, _| {
         let mut visitor = Visitor::connect(service);
 
-        smol::block_on(client.set_data("/greeting", text.as_bytes()).send()).unwrap();
+        client.set_data("/greeting", text.as_bytes()).wait_timeout(TIMEOUT).unwrap().unwrap();
 
         // `assert_eq!` would print megabytes on failure.
         assert!(visitor.read_line() == text);
@@ -136,7 +145,7 @@ fn a_visitor_that_never_reads_delays_no_other() {
         assert_eq!(refused.kind(), ErrorKind::WouldBlock);
 
         let mut visitor = Visitor::connect(service);
-        smol::block_on(client.set_data("/greeting", b"still here").send()).unwrap();
+        client.set_data("/greeting", b"still here").wait_timeout(TIMEOUT).unwrap().unwrap();
         assert_eq!(visitor.read_line(), "still here");
     });
 }
