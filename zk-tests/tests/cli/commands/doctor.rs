@@ -484,7 +484,7 @@ fn a_follower_that_lags_or_is_down_is_reported() {
     let text = report.finding_about("server-down", &observer)["text"].as_str().unwrap();
     assert!(text.ends_with("; it is an observer, which does not vote"), "{text}");
 
-    let leader = ensemble.leader().unwrap();
+    let leader = ensemble.wait_quorum(Duration::from_secs(60)).unwrap();
     let follower = (leader + 1) % 3;
     let lagging = ensemble.server(follower).connect_string();
     let report = report_while_follower_lags(&zk, &ensemble, leader, follower);

@@ -21,7 +21,7 @@ fn serving_member(client: &Client, ensemble: &Ensemble) -> usize {
 
 /// Connects new clients to the ensemble until one happens to reach a follower, and returns it.
 async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeout: Duration) -> Client {
-    let leader = ensemble.leader().unwrap();
+    let leader = ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
     loop {
         let client =
             with_timeout(context.builder(&ensemble.connect_string()).session_timeout(timeout).connect()).await.unwrap();
@@ -75,10 +75,9 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     assert_ne!(serving_member(&client, &ensemble), first);
     // Restarts the killed member, so that a quorum remains when the leader dies.
     ensemble.start_again(&[first]).unwrap();
-    ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
 
     // Second failure: the leader dies. No member serves clients until there is another leader.
-    let leader = ensemble.leader().unwrap();
+    let leader = ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
     ensemble.server(leader).kill().unwrap();
     wait_for_resume(&mut states).await;
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
