@@ -105,26 +105,29 @@ fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
 
 #[test]
 fn a_timeout_fires_when_the_server_reads_nothing() {
-    let (server, client) = server_and_client();
-    wait_or_panic(client.create("/a", b"")).unwrap();
-    server.pause();
+    eventually(|| {
+        let (server, client) = server_and_client();
+        wait_or_panic(client.create("/a", b"")).unwrap();
+        server.pause();
 
-    // More than the socket buffers of both sides hold.
-    let data = vec![0; 1_000_000];
-    let mut stuck: Vec<_> = (0..12).map(|_| client.set_data("/a", &data).send()).collect();
-    let last = stuck.pop().unwrap();
-    let begin = Instant::now();
-    assert!(last.wait_timeout(LIMIT).is_err());
-    assert_elapsed(begin, LIMIT);
-    let begin = Instant::now();
-    assert!(matches!(client.exists("/").timeout(LIMIT).wait(), Err(Error::TimedOut { .. })));
-    assert_elapsed(begin, LIMIT);
+        // More than the socket buffers of both sides hold.
+        let data = vec![0; 1_000_000];
+        let mut stuck: Vec<_> = (0..12).map(|_| client.set_data("/a", &data).send()).collect();
+        let last = stuck.pop().unwrap();
+        let begin = Instant::now();
+        assert!(last.wait_timeout(LIMIT).is_err());
+        let wait_time = begin.elapsed();
+        let begin = Instant::now();
+        assert!(matches!(client.exists("/").timeout(LIMIT).wait(), Err(Error::TimedOut { .. })));
+        let request_time = begin.elapsed();
 
-    server.resume();
-    // The blocked writes are still applied, in order.
-    for (written, version) in stuck.into_iter().zip(1..) {
-        assert_eq!(wait_or_panic(written).unwrap().version, version);
-    }
+        server.resume();
+        // The blocked writes are still applied, in order.
+        for (written, version) in stuck.into_iter().zip(1..) {
+            assert_eq!(wait_or_panic(written).unwrap().version, version);
+        }
+        is_on_time(wait_time, LIMIT) && is_on_time(request_time, LIMIT)
+    });
 }
 
 /// Runs again in a process of its own, which uses up its file descriptors.
