@@ -30,6 +30,10 @@ const LOAD_DEPENDENT_FINDINGS: [&str; 9] = [
     "long-pause",
 ];
 
+/// `doctor` waits this long for a session on a `fake_server`, which must answer its four-letter
+/// words within the same time.
+const FAKE_SERVER_TIMEOUT: &str = "--timeout 4s";
+
 const NO_FINDINGS: [&str; 0] = [];
 
 /// The result of `zk --json doctor`.
@@ -295,7 +299,7 @@ fn the_status_of_clickhouse_keeper_is_understood() {
     assert_eq!(answer["mode"], "leader");
     assert_eq!(answer["zxid"], "0x2a");
     assert_eq!(answer["sent"], 40);
-    let report = zk.run("doctor");
+    let report = zk.run(&format!("{FAKE_SERVER_TIMEOUT} doctor"));
     assert!(report.stdout_text().contains(" leader v24.8.4.13 "), "{report}");
 }
 
@@ -305,7 +309,7 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
     // a leader expires them, and a new leader restarts their timeouts.
     let server = fake_server(&[("mntr", "zk_max_leader_unavailable_time\t12000\n")]);
 
-    let report = Report::run(&Zk::on(&server), "--session-timeout 4s");
+    let report = Report::run(&Zk::on(&server), &format!("{FAKE_SERVER_TIMEOUT} --session-timeout 4s"));
 
     let text = report.finding_about("long-election", &server)["text"].as_str().unwrap();
     assert!(text.contains("12 s without a leader") && text.contains("sessions outlast that"), "{text}");
@@ -316,7 +320,10 @@ fn a_sync_limit_longer_than_late_write_wait_is_reported() {
     // A write whose reply was lost can still be applied for `syncLimit` + 1 ticks: 11 × 2 s = 22 s.
     // `--late-write-wait` is how long clients allow for that, by default only 12 s.
     let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
-    let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
+    let finding = |options| {
+        let report = Report::run(&zk, &format!("{FAKE_SERVER_TIMEOUT} {options}"));
+        report.findings().find(|one| one["name"] == "long-sync-limit").cloned()
+    };
 
     let text = finding("").unwrap()["text"].to_string();
 
