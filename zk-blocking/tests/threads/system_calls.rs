@@ -18,11 +18,19 @@ const REQUESTS: usize = 10_000;
 /// again. A check is one system call.
 const TAKEOVER_CHECK_SECONDS: f64 = 0.002;
 
+/// A caller normally waits in a blocking read. If a request takes this long, that read can time
+/// out, or the background thread can take over.
+const SLOW_REQUEST_SECONDS: f64 = 0.002;
+
+/// How many requests then use `epoll_wait` instead.
+const POLLS_AFTER_SLOW_REQUEST: usize = 64;
+
 /// The number of calls of each system call, and the seconds in which they were made.
 #[derive(Debug, Default)]
 struct Calls {
     counts: BTreeMap<String, usize>,
     seconds: f64,
+    slow_requests: usize,
 }
 
 /// The variable that passes the server's address to the child process under strace.
@@ -57,10 +65,8 @@ fn has_no_overhead(calls: &Calls) -> bool {
     let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(expected_writes_and_reads + polls);
     // The background thread checks on a timer, so a slower run has more takeover checks.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
-    // A caller normally waits in a blocking read with a short timeout. If a reply takes longer, the
-    // caller uses `epoll_wait` for a while instead. That is common on a busy machine, so up to half
-    // of the requests may poll.
-    let max_polls = REQUESTS / 2;
+    // A busy machine causes any number of slow requests. Few other requests may poll.
+    let max_polls = calls.slow_requests * POLLS_AFTER_SLOW_REQUEST + REQUESTS / 10;
     // A slack of 2 % allows for heartbeats.
     let max_extra_calls = takeover_checks + REQUESTS / 50;
     writes >= REQUESTS && reads >= REQUESTS && polls <= max_polls && extra_calls <= max_extra_calls
@@ -107,6 +113,7 @@ fn count_calls(trace: &str) -> Calls {
     let marked = marked.take_while(|line| !line.contains(r#""end\n""#));
     let mut calls = Calls::default();
     let mut began = None;
+    let mut last_write = None;
     for line in marked {
         // A line contains the thread's number, the time, and the call. A call that another thread
         // has interrupted has a second line, `<... NAME resumed>`, which is not counted.
@@ -116,6 +123,10 @@ fn count_calls(trace: &str) -> Calls {
         let first_time = *began.get_or_insert(time);
         calls.seconds = time - first_time;
         if let Some((name, _)) = call.trim_start().split_once('(') {
+            if name == "sendto" {
+                let previous = last_write.replace(time).unwrap_or(time);
+                calls.slow_requests += usize::from(time - previous >= SLOW_REQUEST_SECONDS);
+            }
             if !name.starts_with("<...") {
                 *calls.counts.entry(name.to_string()).or_default() += 1;
             }
