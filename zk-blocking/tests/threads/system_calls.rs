@@ -31,6 +31,7 @@ struct Calls {
     counts: BTreeMap<String, usize>,
     seconds: f64,
     slow_requests: usize,
+    timed_out_reads: usize,
 }
 
 /// The variable that passes the server's address to the child process under strace.
@@ -59,14 +60,16 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
 /// Returns whether a typical request cost only one write and one read: it needed no poll, and no
 /// thread had to wake another.
 fn has_no_overhead(calls: &Calls) -> bool {
-    let [writes, polls, reads] =
-        ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
+    let [writes, polls, reads, wakes] =
+        ["sendto", "epoll_wait", "recvfrom", "write"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
     let expected_writes_and_reads = 2 * REQUESTS;
     let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(expected_writes_and_reads + polls);
     // The background thread checks on a timer, so a slower run has more takeover checks.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
-    // A busy machine causes any number of slow requests. Few other requests may poll.
-    let max_polls = calls.slow_requests * POLLS_AFTER_SLOW_REQUEST + REQUESTS / 10;
+    // A busy machine causes any number of slow requests. One counts only if its read has timed out,
+    // or the caller had to wake the background thread. Few other requests may poll.
+    let interruptions = calls.slow_requests.min(calls.timed_out_reads + wakes);
+    let max_polls = interruptions * POLLS_AFTER_SLOW_REQUEST + REQUESTS / 10;
     // A slack of 2 % allows for heartbeats.
     let max_extra_calls = takeover_checks + REQUESTS / 50;
     writes >= REQUESTS && reads >= REQUESTS && polls <= max_polls && extra_calls <= max_extra_calls
@@ -122,6 +125,8 @@ fn count_calls(trace: &str) -> Calls {
         let time: f64 = time.parse().unwrap_or_else(|_| panic!("{line:?}"));
         let first_time = *began.get_or_insert(time);
         calls.seconds = time - first_time;
+        let is_blocking_read = call.contains("recvfrom") && !call.contains("MSG_DONTWAIT");
+        calls.timed_out_reads += usize::from(is_blocking_read && call.contains("EAGAIN"));
         if let Some((name, _)) = call.trim_start().split_once('(') {
             if name == "sendto" {
                 let previous = last_write.replace(time).unwrap_or(time);
