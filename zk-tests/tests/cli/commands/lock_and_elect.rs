@@ -147,17 +147,17 @@ fn a_command_that_does_not_end_is_killed_with_its_children() {
 fn the_grace_period_ends_before_the_session_may_expire() {
     let (server, zk) = in_memory();
     let mut holders = ["lock /a", "elect /b"]
-        .map(|line| start_script(&zk, &format!("--session-timeout 20s {line} --grace 4s"), EXITS_ON_SIGNAL));
+        .map(|line| start_script(&zk, &format!("--session-timeout 40s {line} --grace 8s"), EXITS_ON_SIGNAL));
     holders.iter_mut().for_each(|running| _ = running.stdout_line());
 
     server.pause();
     let paused = std::time::Instant::now();
 
     assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["signalled"; 2]);
-    // Without replies, `zk` trusts the lock for three quarters of the session timeout: 15 s. The
-    // command needs its 4 s of `--grace` before that, so the signal is due within 11 s. Allow 1 s
+    // Without replies, `zk` trusts the lock for three quarters of the session timeout: 30 s. The
+    // command needs its 8 s of `--grace` before that, so the signal is due within 22 s. Allow 2 s
     // of delay.
-    assert!(paused.elapsed() < Duration::from_secs(12), "the signal came too late for the grace period");
+    assert!(paused.elapsed() < Duration::from_secs(24), "the signal came too late for the grace period");
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn on_loss_warn_lets_the_command_continue() {
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 8s lock /a --grace 1900ms --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
     server.refuse_connections(true);
@@ -224,7 +224,7 @@ fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     server.refuse_connections(false);
 
     // A second client waits for a whole session timeout, and still does not get the lock.
-    assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
+    assert_eq!(wait_with_output(start_script(&zk, "lock /a --wait 8s", "true")).code, Some(exit::TIMED_OUT));
     assert!(server.get(&node).is_some());
     running.close_stdin();
     assert_eq!(wait_with_output(running).code, Some(STDIN_ENDED));
@@ -294,7 +294,7 @@ fn a_signal_ends_a_waiting_zk_without_running_the_command() {
     // behind the holder too.
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
         let mut waiting = start_script(&zk, line, "echo run");
-        wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
+        wait_until("both are contenders", || server.children("/locks/a").is_some_and(|children| children.len() == 2));
 
         waiting.signal("TERM");
 
@@ -338,7 +338,7 @@ fn leaders_run_their_commands_one_after_the_other() {
         assert!(node.starts_with("/elections/a/_c_") && node.contains("-latch-"), "{node}");
         assert_eq!(zk.ok(&format!("get {node}")), "one");
         let mut second = start_script(zk, "elect /elections/a --id two", WAITS_FOR_STDIN);
-        wait_until(|| zk.ok("ls /elections/a").lines().count() == 2);
+        wait_until("both are candidates", || zk.ok("ls /elections/a").lines().count() == 2);
         zk.run("elect /elections/a --wait 50ms -- echo run")
             .fails(exit::TIMED_OUT, &["/elections/a", "not elected in time"]);
 
@@ -383,7 +383,7 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         let mut holder = zk.start_words(&["lock", "/locks/a", "--", "sh", "-c", "echo held; read line"]);
         assert_eq!(holder.stdout_line(), "held");
         let waiter = zk.start("lock /locks/a --id me -- true");
-        wait_until(|| zk.ok("lock --show /locks/a").lines().count() == 2);
+        wait_until("both are contenders", || zk.ok("lock --show /locks/a").lines().count() == 2);
 
         let shown = zk.json("lock --show /locks/a");
 
@@ -421,12 +421,12 @@ fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
     // `zk` warns if `--grace` is a quarter of the session timeout or more, so keep it short.
-    let mut running = start_script(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
+    let mut running = start_script(&zk, "--session-timeout 4s lock /a --grace 100ms", WAITS_FOR_STDIN);
     running.stdout_line();
 
     running.signal("STOP");
     running.close_stdin();
-    wait_until(|| server.sessions().is_empty());
+    wait_until("the session has expired", || server.sessions().is_empty());
     running.signal("CONT");
 
     assert_eq!(wait_with_output(running).code, Some(exit::LOCK_LOST));
@@ -460,7 +460,7 @@ fn watch_ends_after_a_signal_that_the_command_has_handled() {
     let (server, zk) = in_memory();
     let script = temp_file("graceful-watch", SUCCEEDS_ON_SIGTERM);
     let watch = zk.start(&format!("watch /w -- sh {script}"));
-    wait_until(|| !server.watches().is_empty());
+    wait_until("the watch is set", || !server.watches().is_empty());
     zk.ok("create /w");
 
     // Unlike `elect`, `watch` reports the signal that interrupted it, as 128 plus its number.
@@ -496,7 +496,7 @@ fn ancestors_of_a_lock_are_containers_only_on_request() {
     zk.run_in_bash("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
 
     // The server deletes empty containers, so only the persistent `/orders/1` remains.
-    wait_until(|| server.children("/orders").unwrap() == ["1"]);
+    wait_until("the containers are deleted", || server.children("/orders").unwrap() == ["1"]);
 }
 
 #[test]

@@ -13,7 +13,10 @@ use zk_proto::{
 };
 
 use crate::{
-    conformance::{TestContext, child_names, events_so_far, next_event, pause, wait_for_snapshot, with_timeout},
+    conformance::{
+        SHORT_TIMEOUT, TestContext, child_names, events_so_far, next_event, pause, wait_for_children,
+        wait_for_snapshot, with_timeout,
+    },
     ensemble::Direction,
 };
 
@@ -70,21 +73,20 @@ pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_no
     // finish before the proxy holds replies back.
     client.create("/beside", b"").await.unwrap();
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
-    let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
 
     // The two recipes run concurrently, so the timing can differ in each round.
     for _ in 0..8 {
         // The server applies both creates, but the client does not yet learn which node is whose.
         line.proxy.black_hole(Direction::ToClient);
         let dropped = keep();
-        with_timeout(wait_for_child_count(1)).await;
+        wait_for_children(&other, "/beside", 1).await;
         let kept = keep();
-        with_timeout(wait_for_child_count(2)).await;
+        wait_for_children(&other, "/beside", 2).await;
         drop(dropped);
         line.proxy.allow().unwrap();
 
         let presence = wait_until_present(&kept).await;
-        with_timeout(wait_for_child_count(1)).await;
+        wait_for_children(&other, "/beside", 1).await;
         assert_eq!(child_names(&other, "/beside").await, [presence.path.strip_prefix("/beside/").unwrap()]);
         with_timeout(kept.remove()).await.unwrap();
         assert_eq!(child_names(&other, "/beside").await, [""; 0]);
@@ -214,9 +216,7 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
 pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    // Long enough to survive a short stall of the test machine.
-    let ttl = Duration::from_secs(2);
-    let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(ttl).keep();
+    let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(SHORT_TIMEOUT).keep();
     wait_until_present(&kept).await;
     let mut parent = other.add_watch("/ttl", AddWatchMode::Persistent).await.unwrap();
     let mut node = other.add_watch("/ttl/node", AddWatchMode::Persistent).await.unwrap();
