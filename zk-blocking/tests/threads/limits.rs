@@ -16,7 +16,8 @@ fn let_callers_read_the_socket(client: &Client) {
 
 fn is_on_time(elapsed: Duration, limit: Duration) -> bool {
     println!("{elapsed:?} for a limit of {limit:?}");
-    (limit..limit + GRACE).contains(&elapsed)
+    assert!(limit <= elapsed, "no load can make a timer early");
+    elapsed < limit + GRACE
 }
 
 #[test]
