@@ -13,7 +13,8 @@ const EXPORT_FAILED: &str = "an error message";
 
 /// The script `data/joined-exports/make` wrote these files with earlier releases of `zk`, which are
 /// named by their commits. The tree had an ephemeral node, which causes a note. It also had a node
-/// that overflows the output buffer, so that the note can land inside a line.
+/// that overflows the output buffer, so that the note can land inside a line. A release after the
+/// last one in the list writes the same files as that one.
 #[test]
 fn the_joined_exports_of_each_release_are_imported() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");
