@@ -6,6 +6,7 @@ mod contention;
 #[cfg(feature = "test-hooks")]
 mod crashes;
 mod created_nodes;
+mod double_barrier;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
 mod faults;
@@ -27,6 +28,8 @@ mod lost_guards;
 mod moved_sessions;
 mod node_prefix;
 mod outages;
+#[cfg(feature = "test-hooks")]
+mod overload;
 mod refusals;
 mod request_timeout;
 mod requests;

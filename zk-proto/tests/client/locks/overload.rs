@@ -1,0 +1,177 @@
+//! Request handlers at a semaphore or a lock in a traffic peak: the limit that the section
+//! "Overload" of `Semaphore` states, and the two patterns that it advises.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::Mutex,
+    task::JoinSet,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use zk_proto::recipes::{Lock, Semaphore};
+use zk_testing::{sim::Rng, tokio::Cluster};
+
+use crate::support::{cluster::SECOND, fleet::connect};
+
+const ROUND_TRIP: Duration = Duration::from_millis(2);
+const WORK: Duration = Duration::from_millis(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+const ACQUIRE_TIMEOUT: Duration = SECOND;
+
+/// Far more than the six that the peak keeps busy.
+const LEASES: u32 = 100;
+const PEAK: Traffic = Traffic { requests_per_second: 300, processes: 1, has_outage: false };
+const PEAKS: [Traffic; 4] = [
+    PEAK,
+    Traffic { has_outage: true, ..PEAK },
+    Traffic { processes: 10, ..PEAK },
+    Traffic { processes: 10, has_outage: true, ..PEAK },
+];
+
+#[derive(Clone, Copy, Debug)]
+struct Traffic {
+    requests_per_second: u32,
+    processes: usize,
+    has_outage: bool,
+}
+
+/// What the handlers of one process share.
+struct Process {
+    semaphore: Semaphore,
+    lock: Lock,
+    turn: Mutex<()>,
+}
+
+/// Handles requests that arrive at random times. `admit` returns a guard, or `None` to reject the
+/// request. Returns the percentage that was served, once the traffic has had time to build a queue.
+async fn percent_served<F, G>(traffic: Traffic, admit: impl Fn(Arc<Process>) -> F) -> usize
+where
+    F: Future<Output = Option<G>> + Send + 'static,
+    G: Send,
+{
+    let cluster = Cluster::new();
+    let mut processes = Vec::new();
+    for _ in 0..traffic.processes {
+        let client = connect(&cluster).await;
+        let semaphore = Semaphore::new(&client, "/semaphore", LEASES).unwrap();
+        let lock = Lock::new(&client, "/lock").unwrap();
+        processes.push(Arc::new(Process { semaphore, lock, turn: Mutex::new(()) }));
+    }
+    cluster.delay_replies(ROUND_TRIP);
+
+    let mut rng = Rng::new(1);
+    let mut offer_requests_for = async |time: Duration| {
+        let mut handlers = JoinSet::new();
+        let mut arrival = Instant::now();
+        let end = arrival + time;
+        while arrival < end {
+            arrival += rng.duration(Duration::ZERO, 2 * SECOND / traffic.requests_per_second);
+            sleep_until(arrival).await;
+            let admitted = admit(processes[rng.below(processes.len())].clone());
+            handlers.spawn(async move {
+                let Some(_guard) = admitted.await else { return false };
+                sleep(WORK).await;
+                true
+            });
+        }
+        handlers
+    };
+
+    offer_requests_for(SECOND).await.detach_all();
+    if traffic.has_outage {
+        cluster.refuse_connections(true);
+        cluster.cut_connections();
+        offer_requests_for(SECOND).await.detach_all();
+        cluster.refuse_connections(false);
+        offer_requests_for(3 * SECOND).await.detach_all();
+    }
+    let measured = offer_requests_for(SECOND).await;
+    // The traffic continues, or the last requests would find an empty queue.
+    offer_requests_for(REQUEST_TIMEOUT).await.detach_all();
+    let outcomes = measured.join_all().await;
+    100 * outcomes.iter().filter(|is_served| **is_served).count() / outcomes.len()
+}
+
+/// Runs a whole handler under the request's timeout. Returns `None` if it times out.
+async fn handle_with_timeout<G>(acquire: impl Future<Output = G>) -> Option<()> {
+    let handler = async {
+        let _guard = acquire.await;
+        sleep(WORK).await;
+    };
+    timeout(REQUEST_TIMEOUT, handler).await.ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_lease_serves_normal_traffic_but_collapses_in_a_peak() {
+    let admit =
+        async |process: Arc<Process>| handle_with_timeout(async { process.semaphore.acquire().await.unwrap() }).await;
+
+    assert_eq!(percent_served(Traffic { requests_per_second: 100, ..PEAK }, admit).await, 100);
+    let served = percent_served(PEAK, admit).await;
+    assert!(served < 5, "{served} %");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_lock_collapses_in_a_peak() {
+    let admit =
+        async |process: Arc<Process>| handle_with_timeout(async { process.lock.acquire().await.unwrap() }).await;
+
+    let served = percent_served(PEAK, admit).await;
+
+    assert!(served < 5, "{served} %");
+}
+
+#[tokio::test(start_paused = true)]
+async fn trying_for_a_lease_serves_the_whole_peak() {
+    let admit =
+        async |process: Arc<Process>| timeout(REQUEST_TIMEOUT, process.semaphore.try_acquire()).await.ok()?.unwrap();
+
+    for peak in PEAKS {
+        assert_eq!(percent_served(peak, admit).await, 100, "{peak:?}");
+    }
+}
+
+/// One grant in three round trips is 55 % of the peak.
+#[tokio::test(start_paused = true)]
+async fn one_waiter_per_process_keeps_a_semaphore_at_its_full_rate() {
+    let admit = async |process: Arc<Process>| {
+        let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
+        process.semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
+    };
+
+    for peak in PEAKS {
+        let served = percent_served(peak, admit).await;
+        assert!(served >= 50, "{peak:?}: {served} %");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_waiter_per_process_collapses_if_both_waits_share_a_timeout() {
+    let admit = async |process: Arc<Process>| {
+        let both_waits = async {
+            let _turn = process.turn.lock().await;
+            process.semaphore.acquire().await.unwrap()
+        };
+        timeout(REQUEST_TIMEOUT, both_waits).await.ok()
+    };
+
+    let served = percent_served(PEAK, admit).await;
+
+    assert!(served < 20, "{served} %");
+}
+
+/// The work and a handover take 24 ms, so a lock can serve 14 % of the peak.
+#[tokio::test(start_paused = true)]
+async fn both_patterns_keep_a_lock_busy() {
+    let try_once =
+        async |process: Arc<Process>| timeout(REQUEST_TIMEOUT, process.lock.try_acquire()).await.ok()?.unwrap();
+    let wait_in_turn = async |process: Arc<Process>| {
+        let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
+        process.lock.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
+    };
+
+    for peak in PEAKS {
+        let served = [percent_served(peak, try_once).await, percent_served(peak, wait_in_turn).await];
+        assert!(served.iter().all(|served| *served >= 10), "{peak:?}: {served:?} %");
+    }
+}
