@@ -102,7 +102,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///
 /// A registration creates a missing service node as a container, whose deletion ends a
 /// `ChildrenWatch` of kazoo for good: if kazoo watches the service, first create that node with
-/// [`ensure_path`](super::ensure_path).
+/// [`ensure_path`](super::ensure_path). That helps only before the container exists.
 #[doc(alias = "ServiceDiscovery", alias = "ServiceRegistry")]
 #[derive(Clone, Debug)]
 pub struct Discovery {

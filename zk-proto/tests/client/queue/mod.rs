@@ -25,6 +25,7 @@ mod lost_bursts;
 mod outages;
 mod outcomes;
 mod receipts;
+mod recreated_parent;
 mod refusals;
 mod request_timeout;
 mod returned_items;
