@@ -87,8 +87,8 @@ fn default_window(client: &crate::client::Client) -> usize {
 /// Returns the data size up to which rereading a node is cheaper than comparing its `Stat` first.
 ///
 /// The limit is higher with batched reads: `exists` cannot be batched, and a separate request costs
-/// a server more than many kilobytes in a batched reply.
-fn reread_limit(client: &crate::client::Client) -> usize {
-    let batches_reads = client.max_node_bytes.is_some();
+/// a server more than many kilobytes in a batched reply. A read that sets a watch is never batched.
+fn reread_limit(client: &crate::client::Client, reads_set_watches: bool) -> usize {
+    let batches_reads = client.max_node_bytes.is_some() && !reads_set_watches;
     if batches_reads { 16 * 1024 } else { REQUEST_BYTES }
 }

@@ -6,6 +6,7 @@ mod edge_cases;
 mod footprint;
 mod load;
 mod rejected_nodes;
+mod resync_costs;
 mod slow_readers;
 mod successors;
 mod views;
