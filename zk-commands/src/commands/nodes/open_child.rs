@@ -42,7 +42,7 @@ impl ParentCheck {
 
     /// Sends the read for the node at `server_path`.
     pub(super) fn of(session: &Session, server_path: &str) -> Self {
-        let acl = session.without_chroot.get_acl(server_path).resend().timeout(session.request_timeout).send();
+        let acl = session.send_read(session.without_chroot.get_acl(server_path));
         Self { server_path: server_path.to_owned(), acl }
     }
 

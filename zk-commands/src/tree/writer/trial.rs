@@ -21,7 +21,7 @@ use crate::{
     interrupt,
     runtime::Wait,
     session::Session,
-    tree::window::pipelined,
+    tree::window::pipelined_once,
 };
 
 /// The most attempts for a write that is safe to resend, if it is lost or throttled.
@@ -67,7 +67,7 @@ pub(crate) fn run_each<I>(
         multi.timeout(session.request_timeout).send()
     };
     let mut results = Vec::new();
-    for (item, mut result) in pipelined(items, send) {
+    for (item, mut result) in pipelined_once(items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {
             if !matches!(result, Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp))) {
