@@ -20,55 +20,14 @@ const SHORT_FOOTER: &str = "\
 \"zk help COMMAND\" describes a command. \"zk --help\" adds examples, the other options (such as SASL \
 and TLS), the environment and the exit codes.";
 
+/// The end stays on the screen, so it has what most readers look for.
 const LONG_FOOTER: &str = "\
-Examples:
-  zk ls /                                list the children of the root
-  zk -s zk1:2181,zk2:2181/app tree /     draw a tree, with /app as the root
-  zk create -p /app/config '{\"a\": 1}'    create a node and missing parents
-  zk get /app/config | jq .a             print its data unchanged
-  zk set --version 3 /app/config -f new  exit code 4 if it has changed since
-  zk watch -R /app                       print changes of a tree, line by line
-  zk lock /locks/backup -- ./backup.sh   run a command on one machine at a time
-  zk export --acl /app > app.json && zk import /copy app.json
-  zk mntr                                the metrics of every server
-  zk doctor                              check every server and list problems
-
 Data is an argument, the contents of a file (-f FILE), or standard input (-). Binary \
 data is printed unchanged to a file or a pipe, and escaped on a terminal.
 
 With --json, each result is a JSON value on its own line. So is each error, on standard error, \
 except for errors in the command line. The field \"data\" contains text; binary data is in the field \
 \"base64\". Zxids and session ids are strings (\"0x1f\").
-
-Environment (an unknown name that looks like a security setting is an error):
-  ZK_SERVERS   as --servers
-  ZK_BALANCED_SERVERS   as --balanced-servers
-  ZK_DEFAULT_ACL   the default ACL of new nodes, such as auth::cdrwa
-  ZK_CONTAINER_ANCESTORS   as --container-ancestors: true or false
-  ZK_COMPATIBLE_WITH_3_4   as --compatible-with-3-4: true or false
-  ZK_AUTH      as --auth, but not visible in the list of processes
-  ZK_SASL      as --sasl, but not visible in the list of processes
-  ZK_JAAS, ZK_CLIENT_CONFIG   as --jaas and --client-config
-  ZK_TLS_CA, ZK_TLS_CERT, ZK_TLS_KEY, ZK_TLS_CRL, ZK_TLS_NAME   as --tls-…
-  ZK_TLS_KEY_STORE, ZK_TLS_KEY_ALIAS, ZK_TLS_TRUST_STORE        the same
-  ZK_TLS, ZK_TLS_ACCEPT_COMMON_NAME                             true or false
-  ZK_TLS_KEY_PASSWORD, ZK_TLS_KEY_STORE_PASSWORD, ZK_TLS_TRUST_STORE_PASSWORD
-               passwords; with _FILE appended, a file that contains one
-An option replaces its variable, and both replace a property of --client-config.
-
-Exit codes:
-  0  success
-  1  any other error
-  2  the command line is wrong, or one of its values is invalid
-  3  the node does not exist
-  4  conflict: the node has another version, exists already, or has children
-  5  permission denied, or the credentials were refused
-  6  no server could be reached, a request timed out, or the session ended
-  7  doctor has found a problem
-  8  import has written all nodes, but has skipped a sequence counter
-lock and elect return the exit code of their command, and have further ones: see their help.
-An interrupted command closes its session and then ends by the signal, which shells show as 130 \
-(Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.
 
 --auth and --auth-file override ZK_AUTH, and an --auth after the command's name overrides every \
 --auth before the name. The file of --auth-file must contain credentials.
@@ -102,7 +61,59 @@ zk refuses input beyond these limits. For compressed input, they apply to the un
     --max-size
   - --auth-file: 1 MiB
 
-A named pipe must get a writer within 10 s. upload, log and snapshot take only regular files.";
+A named pipe must get a writer within 10 s. upload, log and snapshot take only regular files.
+
+Environment (an unknown name that looks like a security setting is an error):
+  ZK_SERVERS                   as --servers
+  ZK_BALANCED_SERVERS          as --balanced-servers
+  ZK_DEFAULT_ACL               the default ACL, such as auth::cdrwa
+  ZK_CONTAINER_ANCESTORS       as --container-ancestors: true or false
+  ZK_COMPATIBLE_WITH_3_4       as --compatible-with-3-4: true or false
+  ZK_AUTH                      as --auth, but not in the process list
+  ZK_SASL                      as --sasl, but not in the process list
+  ZK_JAAS                      as --jaas
+  ZK_CLIENT_CONFIG             as --client-config
+  ZK_TLS                       as --tls: true or false
+  ZK_TLS_CA                    as --tls-ca
+  ZK_TLS_CERT                  as --tls-cert
+  ZK_TLS_KEY                   as --tls-key
+  ZK_TLS_CRL                   as --tls-crl
+  ZK_TLS_NAME                  as --tls-name
+  ZK_TLS_KEY_STORE             as --tls-key-store
+  ZK_TLS_KEY_ALIAS             as --tls-key-alias
+  ZK_TLS_TRUST_STORE           as --tls-trust-store
+  ZK_TLS_ACCEPT_COMMON_NAME    as --tls-accept-common-name: true or false
+  ZK_TLS_KEY_PASSWORD          the key's password
+  ZK_TLS_KEY_STORE_PASSWORD    the key store's password
+  ZK_TLS_TRUST_STORE_PASSWORD  the trust store's password
+With _FILE appended, a password's variable names a file that contains it. An option replaces its \
+variable, and both replace a property of --client-config.
+
+Exit codes:
+  0  success
+  1  any other error
+  2  the command line is wrong, or one of its values is invalid
+  3  the node does not exist
+  4  conflict: the node has another version, exists already, or has children
+  5  permission denied, or the credentials were refused
+  6  no server could be reached, a request timed out, or the session ended
+  7  doctor has found a problem
+  8  import has written all nodes, but has skipped a sequence counter
+lock and elect return the exit code of their command, and have further ones: see their help.
+An interrupted command closes its session and then ends by the signal, which shells show as 130 \
+(Ctrl-C) or 143. Output to a closed pipe, as with \"| head\", is not an error.
+
+Examples:
+  zk ls /                                list the children of the root
+  zk -s zk1:2181,zk2:2181/app tree /     draw a tree, with /app as the root
+  zk create -p /app/config '{\"a\": 1}'    create a node and missing parents
+  zk get /app/config | jq .a             print its data unchanged
+  zk set --version 3 /app/config -f new  exit code 4 if it has changed since
+  zk watch -R /app                       print changes of a tree, line by line
+  zk lock /locks/backup -- ./backup.sh   run a command on one machine at a time
+  zk export --acl /app > app.json && zk import /copy app.json
+  zk mntr                                the metrics of every server
+  zk doctor                              check every server and list problems";
 
 /// Gives `zk` the help that `zk -h` prints.
 pub(crate) fn short(zk: Command) -> Command {
