@@ -27,6 +27,7 @@ mod server_files;
 mod server_memory;
 mod slips;
 mod support;
+mod throttling;
 #[cfg(unix)]
 mod tour;
 mod writes;
