@@ -300,6 +300,56 @@ fn the_status_of_clickhouse_keeper_is_understood() {
 }
 
 #[test]
+fn the_floats_of_the_prometheus_provider_are_checked() {
+    let server =
+        fake_server(&[("mntr", "zk_open_file_descriptor_count\t9900000.0\nzk_max_file_descriptor_count\t1.0E7\n")]);
+    let zk = Zk::on(server);
+
+    let report = Report::run(&zk, "");
+
+    assert!(report.finding_names().contains(&"files-near-limit"), "{:#}", report.json);
+    assert_eq!(report.json["servers"][0]["maxOpenFiles"], 10_000_000);
+    assert_eq!(zk.json("mntr")[0]["answer"]["zk_max_file_descriptor_count"], "1.0E7");
+}
+
+#[test]
+fn checks_are_listed_as_not_available_if_their_metrics_have_no_maximum() {
+    const PROMETHEUS: &str =
+        "zk_fsynctime_count\t3.0\nzk_jvm_pause_time_ms_count\t0.0\nzk_leader_unavailable_time_count\t1.0\n";
+    let without_maxima = fake_server(&[("mntr", PROMETHEUS)]);
+    let with_maximum = fake_server(&[("mntr", "zk_fsynctime_count\t3\nzk_max_fsynctime\t1\n")]);
+    let zk = Zk::on(format!("{without_maxima},{with_maximum}"));
+
+    let servers = &Report::run(&zk, "").json["servers"];
+    let text = zk.run("doctor");
+
+    assert_eq!(servers[0]["checksWithoutMaximum"], json!(["long-election", "slow-disk", "long-pause"]));
+    assert_eq!(servers[1]["checksWithoutMaximum"], json!([]));
+    assert!(text.stdout_text().contains(&format!("Not available:\n   {without_maxima}: longest election")), "{text}");
+}
+
+#[test]
+fn leader_serves_is_named_only_for_a_running_server_beside_followers() {
+    let (server, _) = in_memory();
+    let [follower, leader] = ["follower", "leader"]
+        .map(|mode| member_with_status(&server, move |status| status.replace("standalone", mode)));
+    let running = fake_server(&[("srvr", "This ZooKeeper instance is not currently serving requests\n")]);
+    let closed = ClosedPort::new();
+    let stopped = closed.address.to_string();
+    for (down, other, is_named) in [
+        (&running, &follower, true),
+        (&running, &leader, false),
+        (&running, &stopped, false),
+        (&stopped, &follower, false),
+    ] {
+        let report = Report::run(&Zk::on(format!("{down},{other}")), "--no-write");
+
+        let text = report.finding_about("server-down", down)["text"].as_str().unwrap();
+        assert_eq!(text.contains("`leaderServes=no`"), is_named, "{:#}", report.json);
+    }
+}
+
+#[test]
 fn a_long_election_is_reported_as_harmless_to_sessions() {
     // The election took 12 s, three times the session timeout. Sessions survive that, because only
     // a leader expires them, and a new leader restarts their timeouts.

@@ -66,6 +66,28 @@ fn differences_are_printed_and_then_removed() {
 }
 
 #[test]
+fn a_difference_beyond_the_excerpts_causes_one_hint() {
+    const HINT: &str = "zk: warning: some data differs only after the part that is shown (--json prints all of it)\n";
+    let (_server, zk) = in_memory();
+    // A line shows 200 bytes of text, or 100 of binary data.
+    for (name, shown) in [("text", vec![b'x'; 200]), ("binary", vec![0xff; 100])] {
+        for (tree, end) in [("a", b"1"), ("b", b"2")] {
+            zk.run_with_stdin(&format!("create -p /{tree}/{name} -"), [&shown[..], end].concat()).ok();
+        }
+    }
+    zk.run_with_stdin("create /other-acl - --acl world:anyone:ra", zk.ok("get /a/text")).ok();
+
+    for line in ["diff /a/text /b/text", "diff /a/binary /b/binary", "diff /a /b", "mirror --dry-run /a /b"] {
+        assert_eq!(zk.run(line).stderr, HINT, "{line}");
+    }
+    for line in ["--json diff /a /b", "diff /a/text /a/binary", "diff /a/text /other-acl"] {
+        assert_eq!(zk.run(line).stderr, "", "{line}");
+    }
+    let joined = zk.run_in_bash("zk diff /a/text /b/text 2>&1");
+    assert!(joined.stdout_text().ends_with(&format!("(201 bytes)\n{HINT}")), "{joined}");
+}
+
+#[test]
 fn overlapping_trees_and_a_missing_source_are_refused() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");

@@ -73,6 +73,22 @@ fn on_a_server_that_skips_acls_the_checks_of_revocations_fail() {
 }
 
 #[test]
+fn turning_on_acls_stops_if_the_dry_run_fails_or_warns_of_a_lockout() {
+    let (server, zk) = in_memory();
+    let mut site = Site::in_memory(&server);
+    let [_, _, protect, _] = steps("Turn on ACLs");
+    let with_failing_dry_run = protect.with(r#"--dry-run "$TREE""#, "--dry-run /missing");
+    let with_wrong_id = protect.with("cut -d: -f2- app.auth", "echo app:other");
+
+    for (step, reason) in [(with_failing_dry_run, "zk: /missing"), (with_wrong_id, "need to undo it")] {
+        let result = site.apply(&step);
+
+        assert!(matches!(&result, Err(Violation::Refused(message)) if message.contains(reason)), "{result:?}");
+        assert_eq!(zk.ok("acl get /app"), "world:anyone:cdrwa\n");
+    }
+}
+
+#[test]
 fn the_check_of_a_grant_ignores_the_credentials_in_variables() {
     let (server, _) = in_memory();
     let mut site = Site::in_memory(&server);

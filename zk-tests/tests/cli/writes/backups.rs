@@ -336,3 +336,55 @@ fn an_import_without_credentials_finishes_a_restricted_parent_on_keeper() {
 
     assert_eq!([acl_of(&keeper, "/t"), acl_of(&keeper, "/t/a")], [["world:anyone:ra"]; 2]);
 }
+
+#[test]
+fn the_warnings_about_versions_name_solr() {
+    let (_server, zk) = in_memory();
+    zk.run_with_stdin("shell", "create /t\nset /t new").ok();
+
+    for line in ["export --acl /t", "mirror /t /u"] {
+        let messages = stderr_of_success(zk.run(line));
+
+        assert!(messages.contains("Solr rely on versions"), "{line}: {messages}");
+    }
+}
+
+#[test]
+fn an_export_leaves_out_the_descendants_of_a_node_that_was_briefly_deleted() {
+    let (server, zk) = in_memory();
+    zk.run_with_stdin("shell", "create -p /t/job/a/b\ncreate -p /t/job-2/a").ok();
+    let other = Zk::on(zk.servers());
+    // The export first reads all data, and then the ACLs of `/t`, `/t/job` and so on.
+    let mut after_acl_reads = ["rm -r /t/job", "create -p /t/job/a/b"].into_iter();
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        if op == OpCode::GetAcl {
+            if let Some(line) = after_acl_reads.next() {
+                other.ok(line);
+            }
+        }
+        ReplyAction::Forward
+    });
+
+    let export = Zk::on(proxy.connect_string()).ok("export --acl --no-counters /t");
+
+    zk.run_with_stdin("import /u", export).ok();
+    assert_eq!(zk.ok("find /u"), "/u\n/u/job-2\n/u/job-2/a\n");
+}
+
+#[test]
+fn a_server_without_the_digest_provider_restores_its_export() {
+    if skip::without_server() {
+        return;
+    }
+    let builder = zk_testing::ensemble::Builder::new();
+    let server = builder.system_property("zookeeper.DigestAuthenticationProvider.enabled", "false").start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.ok("create /t --acl ip:127.0.0.1:cdrwa --acl world:anyone:r");
+
+    zk.run_with_stdin("import /u", zk.ok("export --acl /t")).ok();
+
+    assert_eq!(zk.ok("acl get /u"), "ip:127.0.0.1:cdrwa\nworld:anyone:r\n");
+    // The checks still tell an invalid entry, and one that locks the caller out.
+    zk.run(&format!("acl set /u world:anyone:r {}", full_access_for("bob"))).fails(exit::ERROR, &["scheme digest"]);
+    zk.set_irreversible_acl("/u", "world:anyone:r");
+}

@@ -57,6 +57,24 @@ fn joined_outputs_omit_the_advice_on_versions() {
     }
 }
 
+/// `zk` cannot tell if another program joins its outputs later.
+#[test]
+fn the_advice_on_versions_is_removed_within_a_line_and_after_the_export() {
+    let (_server, zk) = in_memory();
+    zk.run_with_stdin("shell", "create /t\nset /t new").ok();
+    let export = zk.run("export --acl /t");
+    // Earlier releases skip an unknown message only if it has this prefix.
+    assert!(export.stderr.starts_with("zk: warning: "), "{export}");
+    for at in [10, export.stdout.len()] {
+        let mut joined = export.stdout_text().to_owned();
+        joined.insert_str(at, &export.stderr);
+
+        zk.run_with_stdin(&format!("import /{at}"), joined).warns(&["skipped a message"]);
+
+        assert_eq!(zk.ok(&format!("get /{at}")), "new");
+    }
+}
+
 #[test]
 fn an_import_repeats_the_warnings_of_a_joined_export() {
     let (_server, zk) = in_memory();

@@ -8,6 +8,8 @@ mod auth_names;
 mod backups;
 mod dry_runs;
 #[cfg(unix)]
+mod help_steps;
+#[cfg(unix)]
 mod joined_exports;
 mod keeper_counters;
 mod keeper_names;
@@ -17,6 +19,7 @@ mod moving;
 #[cfg(unix)]
 mod random;
 mod reply_hook;
+mod root_imports;
 #[cfg(unix)]
 mod safeguards;
 #[cfg(unix)]
