@@ -14,7 +14,7 @@ jobs:
       matrix:
         stages:
           - daily-seeds scenarios kerberos aws-lc-rs against-java
-          - old-servers keeper
+          - old-servers keeper solr
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
           - long-client-tests losses slow-leader soak chaos
@@ -40,6 +40,8 @@ jobs:
         uses: taiki-e/install-action@v2
         with:
           tool: cargo-deny
+      - if: contains(matrix.stages, 'solr')
+        uses: mamba-org/setup-micromamba@v2
       # `losses` and some tests of zk need user namespaces, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Some stages expect that an earlier one has installed these.
