@@ -28,6 +28,7 @@ mod server_files;
 mod server_memory;
 mod slips;
 mod support;
+mod throttling;
 mod timeouts;
 #[cfg(unix)]
 mod tour;

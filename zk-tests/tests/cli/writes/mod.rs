@@ -8,6 +8,8 @@ mod auth_names;
 mod backups;
 mod dry_runs;
 #[cfg(unix)]
+mod help_steps;
+#[cfg(unix)]
 mod joined_exports;
 mod keeper_counters;
 mod keeper_names;
@@ -16,6 +18,7 @@ mod migration;
 mod moving;
 #[cfg(unix)]
 mod random;
+mod root_imports;
 #[cfg(unix)]
 mod safeguards;
 #[cfg(unix)]
