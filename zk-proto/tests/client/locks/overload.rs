@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use zk_proto::recipes::{Lock, Semaphore};
-use zk_testing::{sim::Rng, tokio::Cluster};
+use zk_testing::{sim::Rng, size::sized, tokio::Cluster};
 
 use crate::support::{cluster::SECOND, fleet::connect};
 
@@ -21,18 +21,18 @@ const ACQUIRE_TIMEOUT: Duration = SECOND;
 /// Far more than the six that the peak keeps busy.
 const LEASES: u32 = 100;
 const PEAK: Traffic = Traffic { requests_per_second: 300, processes: 1, has_outage: false };
-const PEAKS: [Traffic; 4] = [
-    PEAK,
-    Traffic { has_outage: true, ..PEAK },
-    Traffic { processes: 10, ..PEAK },
-    Traffic { processes: 10, has_outage: true, ..PEAK },
-];
 
 #[derive(Clone, Copy, Debug)]
 struct Traffic {
     requests_per_second: u32,
     processes: usize,
     has_outage: bool,
+}
+
+fn peaks() -> impl Iterator<Item = Traffic> {
+    let fleet = Traffic { processes: 10, ..PEAK };
+    let all = [Traffic { has_outage: true, ..fleet }, PEAK, Traffic { has_outage: true, ..PEAK }, fleet];
+    all.into_iter().take(sized(2, 4))
 }
 
 /// What the handlers of one process share.
@@ -126,7 +126,7 @@ async fn trying_for_a_lease_serves_the_whole_peak() {
     let admit =
         async |process: Arc<Process>| timeout(REQUEST_TIMEOUT, process.semaphore.try_acquire()).await.ok()?.unwrap();
 
-    for peak in PEAKS {
+    for peak in peaks() {
         assert_eq!(percent_served(peak, admit).await, 100, "{peak:?}");
     }
 }
@@ -139,7 +139,7 @@ async fn one_waiter_per_process_keeps_a_semaphore_at_its_full_rate() {
         process.semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
     };
 
-    for peak in PEAKS {
+    for peak in peaks() {
         let served = percent_served(peak, admit).await;
         assert!(served >= 50, "{peak:?}: {served} %");
     }
@@ -170,7 +170,7 @@ async fn both_patterns_keep_a_lock_busy() {
         process.lock.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
     };
 
-    for peak in PEAKS {
+    for peak in peaks() {
         let served = [percent_served(peak, try_once).await, percent_served(peak, wait_in_turn).await];
         assert!(served.iter().all(|served| *served >= 10), "{peak:?}: {served:?} %");
     }
