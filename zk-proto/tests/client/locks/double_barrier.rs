@@ -135,6 +135,22 @@ fn only_kazoos_layout_lets_a_waiting_member_in_after_a_brief_opening() {
     }
 }
 
+/// Acts as a Curator member that opens the barrier, and leaves early (apache/curator#416).
+#[test]
+fn known_fault_a_member_misses_the_round_when_curator_leaves_early() {
+    run(async |env| {
+        let barrier = barrier(&env.client, 2, DoubleBarrierLayout::Curator);
+        let mut paused = pin!(barrier.enter());
+        assert!(is_waiting(&env, &mut paused).await);
+
+        let member = "/b/ffffffff-0000-4000-8000-000000000000";
+        env.other_client.multi().create(member, b"").create(READY, b"").await.unwrap();
+        env.other_client.multi().delete(member, None).delete(READY, None).await.unwrap();
+
+        assert!(env.other_client.timeout(600 * SECOND, paused).await.is_err());
+    });
+}
+
 #[test]
 fn a_member_sees_a_brief_opening_right_after_its_create() {
     for path_exists in [false, true] {
