@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - daily-seeds scenarios kerberos aws-lc-rs against-java
+          - daily-seeds scenarios kerberos aws-lc-rs against-java distant-peers
           - old-servers keeper
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs

@@ -14,6 +14,7 @@
 #![cfg(unix)]
 
 mod barriers;
+mod distant;
 mod elections;
 mod frameworks;
 mod locks;
@@ -32,6 +33,7 @@ mod support {
     pub(crate) mod context;
     pub(crate) mod exclusion;
     pub(crate) mod languages;
+    pub(crate) mod latency;
     pub(crate) mod peer;
     pub(crate) mod polled_future;
 }

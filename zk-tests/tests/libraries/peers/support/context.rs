@@ -56,6 +56,10 @@ impl TestContext {
         format!("{}{}", shared().connect_string(), self.chroot)
     }
 
+    pub(crate) fn servers_through(&self, proxy: &Proxy) -> String {
+        format!("{}{}", proxy.address(), self.chroot)
+    }
+
     #[track_caller]
     pub(crate) fn client(&self) -> Client {
         zk_blocking::connect(&self.servers()).expect("the server is reachable")
@@ -65,7 +69,7 @@ impl TestContext {
     #[track_caller]
     pub(crate) fn proxied_client(&self) -> ProxiedClient {
         let proxy = Proxy::start(shared().address()).expect("a port is free");
-        let servers = format!("{}{}", proxy.address(), self.chroot);
+        let servers = self.servers_through(&proxy);
         let builder =
             zk_blocking::builder(&servers).expect("the connect string is valid").session_timeout(SHORT_SESSION_TIMEOUT);
         ProxiedClient { client: block_on(builder.connect()).expect("the server is reachable"), proxy }
@@ -74,7 +78,12 @@ impl TestContext {
     /// Opens a session of another library.
     #[track_caller]
     pub(crate) fn peer(&self, library: Library) -> Peer {
-        let peer = Peer::open(library, &self.servers());
+        self.peer_at(library, &self.servers())
+    }
+
+    #[track_caller]
+    pub(crate) fn peer_at(&self, library: Library, servers: &str) -> Peer {
+        let peer = Peer::open(library, servers);
         self.peers.borrow_mut().push(peer.clone());
         peer
     }

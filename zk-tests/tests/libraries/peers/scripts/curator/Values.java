@@ -13,6 +13,7 @@ import org.apache.curator.framework.recipes.shared.SharedCount;
 import org.apache.curator.framework.recipes.shared.SharedCountListener;
 import org.apache.curator.framework.recipes.shared.SharedCountReader;
 import org.apache.curator.framework.recipes.shared.SharedValue;
+import org.apache.curator.framework.recipes.shared.VersionedValue;
 import org.apache.curator.framework.state.ConnectionState;
 import org.apache.curator.retry.RetryNTimes;
 
@@ -33,6 +34,15 @@ final class Values {
         commands.put("count try", (worker, words) -> {
             SharedCount count = count(worker, words);
             return Locks.said(count.trySetCount(count.getVersionedValue(), Integer.parseInt(words[1])));
+        });
+        commands.put("count increment", (worker, words) -> {
+            SharedCount count = count(worker, words);
+            while (true) {
+                VersionedValue<Integer> seen = count.getVersionedValue();
+                if (count.trySetCount(seen, seen.getValue() + 1)) {
+                    return seen.getValue() + 1;
+                }
+            }
         });
         // Waits until it has heard of a value.
         commands.put("count hear", (worker, words) -> {
