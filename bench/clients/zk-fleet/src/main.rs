@@ -11,11 +11,16 @@ use crate::member::{Counts, Member};
 
 type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 
+/// The node size that `--small-nodes` declares to `with_small_nodes`.
+const MAX_NODE_BYTES: usize = 4096;
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
     let args: Vec<String> = env::args().skip(1).collect();
-    let [servers, timeout] = &args[..] else {
-        return Err("usage: client-fleet SERVERS SESSION_TIMEOUT_MS".into());
+    let (batches_reads, servers, timeout) = match &args[..] {
+        [servers, timeout] => (false, servers, timeout),
+        [option, servers, timeout] if option == "--small-nodes" => (true, servers, timeout),
+        _ => return Err("usage: client-fleet [--small-nodes] SERVERS SESSION_TIMEOUT_MS".into()),
     };
     let timeout = Duration::from_millis(timeout.parse()?);
     let (sender, mut commands) = mpsc::channel(1);
@@ -27,6 +32,7 @@ async fn main() -> Result {
         let answer = match command?.as_str() {
             "add" => {
                 let client = zk_tokio::builder(servers)?.session_timeout(timeout).connect().await?;
+                let client = if batches_reads { client.with_small_nodes(MAX_NODE_BYTES) } else { client };
                 members.push(Member::start(client, members.len(), Arc::clone(&counts))?);
                 vec![members.len() as u64]
             }

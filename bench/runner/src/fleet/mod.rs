@@ -23,7 +23,9 @@ pub(crate) const WORKLOAD: &str = "fleet";
 
 /// This project's client, on tokio's current-thread runtime.
 const OURS: &str = "zk-tokio-ct";
-const LIBRARIES: [&str; 2] = [OURS, "curator"];
+/// The same with `with_small_nodes`, so that its caches batch their reads.
+const OURS_BATCHED: &str = "zk-tokio-ct-batched";
+const LIBRARIES: [&str; 3] = [OURS, OURS_BATCHED, "curator"];
 
 /// Measures the selected events, and prints the table. A run of all events and libraries also
 /// replaces the table in `bench/README.md`, unless `--out` names another folder.
@@ -89,10 +91,14 @@ fn measure_rounds(
 
 /// Returns the command that runs a library's clients, or why there is none.
 fn program(library: &str) -> Result<Vec<String>, String> {
-    if library == OURS {
-        programs::find_rust("client-fleet")
-    } else {
-        programs::build_java("Fleet", programs::CURATOR_JARS)
+    match library {
+        OURS => programs::find_rust("client-fleet"),
+        OURS_BATCHED => {
+            let mut command = program(OURS)?;
+            command.push("--small-nodes".to_owned());
+            Ok(command)
+        }
+        _ => programs::build_java("Fleet", programs::CURATOR_JARS),
     }
 }
 
