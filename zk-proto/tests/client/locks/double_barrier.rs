@@ -59,6 +59,9 @@ fn a_member_does_not_count_the_node_of_its_cancelled_enter() {
                     env.sleep_ms(1).await;
                     assert!(poll_once(&mut cancelled).await.is_none());
                 }
+                // The old node outlives the first requests of the next call.
+                let mut throttle = Some(Fault::Refuse(ErrorCode::ThrottledOp));
+                env.set_fault_filter(move |_, request| throttle.take_if(|_| request.op == OpCode::Delete));
                 drop(cancelled);
 
                 let inside = barrier.enter_timeout(SECOND).await.unwrap();
