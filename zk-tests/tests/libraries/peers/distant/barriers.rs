@@ -94,7 +94,8 @@ impl Schedule {
 /// Checks only our members for early passes, because the other libraries promise less.
 fn assert_pass_together(run: &Run, schedule: Schedule) {
     let members = schedule.near_members + 1;
-    let layout = match run.library {
+    let library = run.library;
+    let layout = match library {
         Library::Curator => DoubleBarrierLayout::Curator,
         Library::Kazoo => DoubleBarrierLayout::Kazoo,
     };
@@ -124,7 +125,7 @@ fn assert_pass_together(run: &Run, schedule: Schedule) {
             entered.reach(round);
             // Curator can leave early and delete `ready` (apache/curator#416). As the docs of
             // `DoubleBarrier` say, a member that has not read that node yet would then hang.
-            if run.library == Library::Curator {
+            if library == Library::Curator {
                 wait_until("all members have entered", || entered.count(round) == members);
             }
             thread::sleep(schedule.work(Side::Theirs));
