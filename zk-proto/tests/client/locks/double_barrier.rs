@@ -59,6 +59,9 @@ fn a_member_does_not_count_the_node_of_its_cancelled_enter() {
                     env.sleep_ms(1).await;
                     assert!(poll_once(&mut cancelled).await.is_none());
                 }
+                // The old node outlives the first requests of the next call.
+                let mut throttle = Some(Fault::Refuse(ErrorCode::ThrottledOp));
+                env.set_fault_filter(move |_, request| throttle.take_if(|_| request.op == OpCode::Delete));
                 drop(cancelled);
 
                 let inside = barrier.enter_timeout(SECOND).await.unwrap();
@@ -133,6 +136,22 @@ fn only_kazoos_layout_lets_a_waiting_member_in_after_a_brief_opening() {
             assert_eq!(entering.await.unwrap().is_some(), layout == DoubleBarrierLayout::Kazoo);
         });
     }
+}
+
+/// Acts as a Curator member that opens the barrier, and leaves early (apache/curator#416).
+#[test]
+fn known_fault_a_member_misses_the_round_when_curator_leaves_early() {
+    run(async |env| {
+        let barrier = barrier(&env.client, 2, DoubleBarrierLayout::Curator);
+        let mut paused = pin!(barrier.enter());
+        assert!(is_waiting(&env, &mut paused).await);
+
+        let member = "/b/ffffffff-0000-4000-8000-000000000000";
+        env.other_client.multi().create(member, b"").create(READY, b"").await.unwrap();
+        env.other_client.multi().delete(member, None).delete(READY, None).await.unwrap();
+
+        assert!(env.other_client.timeout(600 * SECOND, paused).await.is_err());
+    });
 }
 
 #[test]
