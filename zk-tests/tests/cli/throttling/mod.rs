@@ -33,9 +33,10 @@ fn nodes(server: &TestServer) -> Vec<String> {
     server.dump("/").into_iter().map(describe).collect()
 }
 
-/// Throttles each read of a node, and each `setACL`, twice before it passes.
+/// Throttles each read of a node, `addWatch` and `setACL` twice before it passes.
 fn twice(request: &Request<'_>) -> bool {
-    matches!(request.op, OpCode::Exists | OpCode::GetData | OpCode::GetAcl | OpCode::SetAcl) && request.attempt % 3 != 0
+    matches!(request.op, OpCode::Exists | OpCode::GetData | OpCode::GetAcl | OpCode::AddWatch | OpCode::SetAcl)
+        && request.attempt % 3 != 0
 }
 
 /// Asserts that a command succeeds under `rule`, and has the same effect as without throttling.
