@@ -17,6 +17,7 @@ Usage: simulate [--seeds FIRST..END | --seed N] [flags]
   --seeds FIRST..END  the worlds to run (default 0..10000)
   --seed N            one world
   --workload NAME     what the clients do (default mixed)
+  --keep-going        continue after a failure, and list all failing seeds
   --trace             tell everything that happens
   --digests           print the digest of each world instead of the coverage
   --clients N[..=M]   how many clients there are at a time
@@ -40,6 +41,8 @@ pub(crate) struct Args {
     pub(crate) has_default_config: bool,
     /// Whether to print a hash of each run instead of the coverage.
     pub(crate) prints_digests: bool,
+    /// Whether to run the remaining seeds after a failure.
+    pub(crate) keeps_going: bool,
 }
 
 impl Args {
@@ -51,11 +54,13 @@ impl Args {
             config: Config::default(),
             has_default_config: true,
             prints_digests: false,
+            keeps_going: false,
         };
         while let Some(flag) = words.next() {
             match flag.as_str() {
                 "--help" | "-h" => return Ok(None),
                 "--trace" => args.config.trace = true,
+                "--keep-going" => args.keeps_going = true,
                 "--digests" => args.prints_digests = true,
                 _ => args.set_value(&flag, words.next().as_deref())?,
             }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use zk_testing::sim::Fault;
+use zk_testing::sim::{Fault, Locks};
 
 use crate::args::{Args, HELP, flags_for};
+use crate::runner::run_in_parallel;
 
 /// Parses a command line. Returns `Ok(None)` for `--help`.
 fn parse(line: &str) -> Result<Option<Args>, String> {
@@ -45,6 +46,21 @@ fn the_flags_printed_for_a_configuration_parse_to_it() {
 }
 
 #[test]
+fn only_keep_going_runs_the_seeds_after_a_failure() {
+    // Each thread takes one seed before it sees a failure.
+    let seeds = std::thread::available_parallelism().map_or(1, usize::from) + 2;
+    let count_failures = |flag| {
+        let mut args = parse(&format!("--seeds 0..{seeds} --faults 0 {flag}")).unwrap().unwrap();
+        // Every run exceeds this budget.
+        args.config.budget.transaction_bytes = 1;
+        run_in_parallel(&args, &Locks).failures.len()
+    };
+
+    assert_eq!(count_failures("--keep-going"), seeds);
+    assert!((1..seeds).contains(&count_failures("")));
+}
+
+#[test]
 fn wrong_flags_are_reported() {
     for (line, expected) in [
         ("--sed 7", "no flag --sed"),
@@ -69,6 +85,7 @@ fn help_names_every_flag() {
         "--seeds",
         "--seed",
         "--workload",
+        "--keep-going",
         "--trace",
         "--digests",
         "--clients",

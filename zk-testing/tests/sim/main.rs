@@ -3,4 +3,6 @@
 #[path = "../../examples/simulate/args.rs"]
 mod args;
 mod flags;
+#[path = "../../examples/simulate/runner.rs"]
+mod runner;
 mod runs;
