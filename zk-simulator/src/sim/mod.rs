@@ -118,13 +118,13 @@
 //! assert!(report.coverage.get("workload", "counted") > 0);
 //! ```
 //!
-//! To turn a failure into a regression test, call [`run`] with its seed. [`shrink`] finds the
-//! smallest run that fails in the same way.
+//! To reproduce a failure, call [`run`] with its seed. [`shrink`] finds the smallest run that fails
+//! in the same way.
 //!
 //! # Where to begin reading
 //!
 //! `simulation` has the main loop and the faults, `net` the network, `ensemble` the servers, and
-//! `check` the checks that apply to every run.
+//! `check` the checks that apply to every run. `check/exceptions.rs` lists the allowed exceptions.
 
 mod check;
 mod config;

@@ -20,16 +20,23 @@ use bytes::Bytes;
 use zk_proto::{Instant, SessionId, Zxid, path, record::Stat, session::WatchedEventKind};
 
 use super::{
-    ensemble::{Effect, Transaction},
+    check::exceptions::{Exception, ExceptionCounts},
+    ensemble::{Effect, ReleaseOrder, Transaction},
     report::Violation,
 };
 
 /// Everything that was committed in a run: the source of truth for all checks.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    late_writes: BTreeSet<Zxid>,
-    /// The session whose writes a stalled server holds back.
-    pub(crate) stalled_session: Option<SessionId>,
+    /// Each late write, with the stall that held it back.
+    late_writes: BTreeMap<Zxid, StallId>,
+    /// The current stall, and the session whose writes it holds back.
+    stall: Option<(SessionId, StallId)>,
+    /// The last stall that has released late writes.
+    released_stall: StallId,
+    /// The process that has last connected with each session.
+    processes: BTreeMap<SessionId, u32>,
+    pub(crate) exceptions: ExceptionCounts,
     /// Each node's states, with the transaction that caused them. `None` marks a deletion.
     nodes: BTreeMap<Arc<str>, Vec<(Zxid, Option<NodeState>)>>,
     children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
@@ -175,7 +182,44 @@ impl Oracle {
     }
 
     pub(crate) fn is_late_write(&self, zxid: Zxid) -> bool {
-        self.late_writes.contains(&zxid)
+        self.late_writes.contains_key(&zxid)
+    }
+
+    /// Returns the stall that held a transaction back, if that is a late write.
+    pub(crate) fn stall_of_write(&self, zxid: Zxid) -> Option<StallId> {
+        self.late_writes.get(&zxid).copied()
+    }
+
+    /// Returns the stall that holds back the writes of `session` now.
+    pub(crate) fn stall_of_session(&self, session: SessionId) -> Option<StallId> {
+        self.stall.filter(|(stalled, _)| *stalled == session).map(|(_, stall)| stall)
+    }
+
+    pub(crate) fn begin_stall(&mut self, session: SessionId) {
+        self.stall = Some((session, StallId { began_after: self.last }));
+    }
+
+    pub(crate) fn end_stall(&mut self, order: ReleaseOrder) {
+        if let (Some((_, stall)), ReleaseOrder::HandshakesFirst) = (self.stall.take(), order) {
+            self.released_stall = stall;
+        }
+    }
+
+    pub(crate) fn set_process(&mut self, session: SessionId, process: u32) {
+        self.processes.insert(session, process);
+    }
+
+    pub(crate) fn process_of(&self, session: SessionId) -> Option<u32> {
+        self.processes.get(&session).copied()
+    }
+
+    /// Counts a use of `exception` if it `applies`, and returns whether it does. Call this only
+    /// after the check's normal conditions have failed, so that the count shows the need for it.
+    pub(crate) fn allow_if(&self, applies: bool, exception: Exception) -> bool {
+        if applies {
+            self.exceptions.count(exception);
+        }
+        applies
     }
 
     /// Returns the transactions that wrote this data into a node.
@@ -211,7 +255,7 @@ impl Oracle {
         }
         self.last = zxid;
         if *is_late {
-            self.late_writes.insert(zxid);
+            self.late_writes.insert(zxid, self.released_stall);
         }
         for effect in effects {
             match effect {
@@ -401,6 +445,12 @@ fn violation(zxid: Zxid, what: String) -> Violation {
     Violation::new("history", format!("transaction {zxid}: {what}"))
 }
 
+/// Identifies a server's stall by the last transaction before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StallId {
+    pub(crate) began_after: Zxid,
+}
+
 /// The state of a node between two transactions that changed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
@@ -486,23 +536,29 @@ mod tests {
         }
 
         /// Returns a history with one transaction for each step: `+/a` creates a node, `=/a` sets
-        /// its data, and `-/a` deletes it.
+        /// its data, and `-/a` deletes it. A comma joins the changes of one transaction.
         pub(crate) fn with_history(steps: &str) -> Self {
             let mut oracle = Self { events_have_zxids: true, ..Self::default() };
             oracle.add_initial_node("/", None, &Stat::default());
-            for (zxid, step) in (1..).zip(steps.split_whitespace()) {
-                let effect = match step.split_at(1) {
+            oracle.commit_steps(steps);
+            oracle
+        }
+
+        /// Continues the [history](Self::with_history). A step that ends with `!` is a late write.
+        pub(crate) fn commit_steps(&mut self, steps: &str) {
+            for step in steps.split_whitespace() {
+                let effect = |change: &str| match change.split_at(1) {
                     ("+", path) => created(path, None),
                     ("-", path) => deleted(path),
-                    (_, path) => Effect::DataSet {
-                        path: path.into(),
-                        data: None,
-                        version: oracle.node(path).unwrap().version + 1,
-                    },
+                    (_, path) => {
+                        Effect::DataSet { path: path.into(), data: None, version: self.node(path).unwrap().version + 1 }
+                    }
                 };
-                commit(&mut oracle, zxid, vec![effect]).unwrap();
+                let effects = step.trim_end_matches('!').split(',').map(effect).collect();
+                let zxid = Zxid(self.last.0 + 1);
+                let is_late = step.ends_with('!');
+                self.commit(&Transaction { zxid, at: Instant::ORIGIN, session: SESSION, effects, is_late }).unwrap();
             }
-            oracle
         }
     }
 

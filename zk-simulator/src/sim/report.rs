@@ -142,7 +142,8 @@ impl Trace {
 }
 
 /// Event counters, by class and name: `("operation", "create")`, for instance. They show whether a
-/// run has tested what it should.
+/// run has tested what it should. The class `exception` counts the results that a check has accepted
+/// only as a documented exception to a guarantee, or as a known fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     counts: BTreeMap<(&'static str, &'static str), u64>,
@@ -151,7 +152,11 @@ pub struct Coverage {
 impl Coverage {
     /// Counts one occurrence.
     pub fn count(&mut self, class: &'static str, name: &'static str) {
-        *self.counts.entry((class, name)).or_default() += 1;
+        self.count_many(class, name, 1);
+    }
+
+    pub(crate) fn count_many(&mut self, class: &'static str, name: &'static str, count: u64) {
+        *self.counts.entry((class, name)).or_default() += count;
     }
 
     /// Returns the count of a name in a class.
@@ -171,7 +176,7 @@ impl Coverage {
         &self,
         expected: impl IntoIterator<Item = (&'static str, &'static str)>,
     ) -> Vec<(&'static str, &'static str)> {
-        expected.into_iter().filter(|key| !self.counts.contains_key(key)).collect()
+        expected.into_iter().filter(|key| self.counts.get(key).is_none_or(|count| *count == 0)).collect()
     }
 
     /// Returns whether the run met an operation, error or event for which the simulator has no name

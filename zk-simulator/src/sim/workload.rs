@@ -13,7 +13,7 @@ use zk_proto::{
 
 use super::{
     Rng,
-    check::exceptions::CallScope,
+    check::{exceptions::Exception, refusal_log::CallScope},
     executor::SpawnQueue,
     net::{Clock, Net},
     oracle::Oracle,
@@ -251,6 +251,11 @@ impl Process {
     /// [`Workload::counters`].
     pub fn count(&self, name: &'static str) {
         self.count_in("workload", name);
+    }
+
+    /// As [`Oracle::allow_if`].
+    pub(crate) fn allow_if(&self, applies: bool, exception: Exception) -> bool {
+        self.oracle(|oracle| oracle.allow_if(applies, exception))
     }
 
     pub(crate) fn count_in(&self, class: &'static str, name: &'static str) {

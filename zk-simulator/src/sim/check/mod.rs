@@ -3,5 +3,6 @@
 pub(crate) mod exceptions;
 mod heartbeats;
 pub(crate) mod progress;
+pub(crate) mod refusal_log;
 pub(crate) mod sessions;
 pub(crate) mod wire;

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use zk_proto::{Zxid, path, session::WatchedEventKind};
 
+use crate::sim::check::exceptions::Exception;
 use crate::sim::{Change, Oracle, Violation};
 
 #[derive(Debug)]
@@ -157,7 +158,7 @@ impl EventSequenceChecker {
         if oracle.events_have_zxids && zxid.is_none() {
             return Ok(());
         }
-        if self.is_resyncing() { self.check_during_resync(event) } else { self.check_is_due(&event) }
+        if self.is_resyncing() { self.check_during_resync(event) } else { self.check_is_due(&event, oracle) }
     }
 
     /// During a resync the position is unknown. So an event with a zxid only has to match some
@@ -171,14 +172,14 @@ impl EventSequenceChecker {
 
     /// Checks that the event is due at some position, and advances past it. The only exception is
     /// the late child event after a resync.
-    fn check_is_due(&mut self, event: &ReportedEvent) -> Result<(), Violation> {
+    fn check_is_due(&mut self, event: &ReportedEvent, oracle: &Oracle) -> Result<(), Violation> {
         let positions = self.positions_after(event);
         if !positions.is_empty() {
             self.positions = positions;
             return Ok(());
         }
         let may_be_late_child_event = event.kind == WatchedEventKind::NodeChildrenChanged && event.zxid.is_none();
-        if may_be_late_child_event && self.allows_late_child_event {
+        if oracle.allow_if(may_be_late_child_event && self.allows_late_child_event, Exception::LateChildEvent) {
             self.allows_late_child_event = false;
             return Ok(());
         }

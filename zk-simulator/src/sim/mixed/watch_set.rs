@@ -19,6 +19,7 @@ use zk_proto::{
 };
 
 use super::stream::EventSequenceChecker;
+use crate::sim::check::exceptions::Exception;
 use crate::sim::{NodeState, Oracle, Process, Violation, names};
 
 /// What the client knows about a watched node.
@@ -180,7 +181,10 @@ impl WatchSet {
     /// Removes the watches that have missed an event because an ACL denied reading the node. Such a
     /// watch guarantees nothing more.
     fn remove_withheld(&mut self, oracle: &Oracle) {
-        self.active.retain(|_, active| !oracle.withheld_since(active.since).any(|path| active.depends_on(path)));
+        self.active.retain(|_, active| {
+            let has_missed_event = oracle.withheld_since(active.since).any(|path| active.depends_on(path));
+            !oracle.allow_if(has_missed_event, Exception::WithheldFromWatch)
+        });
     }
 
     /// Takes and checks all events that are ready.
@@ -326,7 +330,9 @@ impl ActiveWatch {
         }
         // An event that the server sends while it restores watches has no zxid.
         let is_allowed_repeat = self.may_fire_for_known_change && event.zxid.is_none();
-        if self.history_explains(event.kind, oracle) || is_allowed_repeat {
+        if self.history_explains(event.kind, oracle)
+            || oracle.allow_if(is_allowed_repeat, Exception::ThrottledSetWatches)
+        {
             return Ok(());
         }
         violation(format!("the watch on {path} got {:?}, but no change after {:?} explains it", event.kind, self.known))

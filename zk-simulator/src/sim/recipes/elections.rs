@@ -22,7 +22,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::ClientEnded;
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::refusal_log::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 

@@ -8,7 +8,8 @@ use zk_proto::{SessionId, Zxid, client::Error, code::ErrorCode, record::Stat};
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::exceptions::Exception;
+use crate::sim::check::refusal_log::CallScope;
 use crate::sim::workload::LateWrites;
 
 const ROOT: &str = "/idempotent";
@@ -151,7 +152,7 @@ impl Worker<IdempotentWrites> {
     fn check_version(&self, path: &str, stat: Option<Stat>, may_be_older: bool) {
         let returned = stat.map(|stat| stat.version);
         let actual = self.version_of(path);
-        let is_valid = returned == actual || (may_be_older && returned < actual);
+        let is_valid = returned == actual || self.allow_if(may_be_older && returned < actual, Exception::OlderVersion);
         self.require(is_valid, || format!("a call has returned version {returned:?}, but {path} has {actual:?}"));
     }
 

@@ -34,8 +34,9 @@ use super::{
 };
 use crate::sim::{
     Oracle, Rng, Violation,
-    check::exceptions::CallScope,
+    check::{exceptions::Exception, refusal_log::CallScope},
     futures::{cancel_after_polls, now_or_never},
+    oracle::StallId,
     report::ensure,
     workload::LateWrites,
 };
@@ -238,11 +239,15 @@ impl Worker<NumberScript> {
     }
 
     /// An exactly-once change may be `Unknown` only if its policy gave up, a server refused the
-    /// resend, or the session or client ended. `session` is the one in which the call began.
+    /// resend or hid the marker, or the session or client ended. The call began in `session`.
     fn check_unknown_is_allowed(&self, path: &str, retry: RetryPolicy, scope: &CallScope, session: Option<SessionId>) {
-        let was_refused = self.has_refused_resend(scope);
-        let is_allowed =
-            may_give_up(retry) || was_refused || self.client.session() != session || self.has_client_ended();
+        let was_marker_hidden =
+            self.net.borrow().checker.refusal_log().has_denied_exists_below(scope, &format!("{path}-ops"));
+        let is_allowed = may_give_up(retry)
+            || self.client.session() != session
+            || self.has_client_ended()
+            || self.allow_if(self.has_refused_resend(scope), Exception::RefusedResend)
+            || self.allow_if(was_marker_hidden, Exception::UnreadableMarker);
         self.ensure(is_allowed, "exactly once", || {
             format!("an exactly-once add to {path} returned `Unknown`, although it could have retried")
         });
@@ -483,19 +488,22 @@ impl Audit {
         reported: Reported,
         effect: Effect,
     ) -> usize {
-        let has_left_stalled_server = self.record_new_sessions(task);
-        if has_left_stalled_server {
-            self.allow_late_write_to_recreated_node(path, reported, effect);
+        if let Some(stall) = self.record_new_sessions(task) {
+            self.allow_late_write_to_recreated_node(stall, path, reported, effect);
         }
-        let kinds = self.take_commits(task, path);
-        let commits = kinds.len();
+        let new_commits = self.take_commits(task, path);
+        let commits = new_commits.len();
         let node = self.nodes.entry(path).or_default();
         task.note(|| format!("{reported:?} of {path}, changed {commits} times, {} may be late", node.unknown_writes));
 
         // Suppose that there are two commits, and one may belong to an earlier call. Then the
         // reported outcome must fit either one commit or two.
-        let min_commits_of_call = commits - node.max_commits_of_earlier_calls(&kinds);
-        let is_consistent = (min_commits_of_call..=commits).any(|count| reported.allows_commits(count, effect));
+        let fits = |of_earlier_calls: usize| {
+            (commits.saturating_sub(of_earlier_calls)..=commits).any(|count| reported.allows_commits(count, effect))
+        };
+        let late_writes = new_commits.iter().filter(|commit| node.take_late_allowance(commit)).count();
+        let is_consistent =
+            fits(node.unknown_writes) || task.allow_if(fits(node.unknown_writes + late_writes), Exception::LateUpdate);
         task.ensure(is_consistent, "outcome", || {
             format!("a change of {path} was reported as {reported:?}, but committed {commits} times")
         });
@@ -503,31 +511,32 @@ impl Audit {
         commits
     }
 
-    /// Records the client's sessions since the last call. Returns whether the client has
-    /// reconnected while a stalled server still holds back its writes.
-    fn record_new_sessions(&mut self, task: &Task) -> bool {
-        let mut has_left_stalled_server = false;
+    /// Records the client's sessions since the last call. If the client has reconnected while a
+    /// server still holds back its writes, returns that stall.
+    fn record_new_sessions(&mut self, task: &Task) -> Option<StallId> {
+        let mut stall = None;
         while let Some(Some(state)) = now_or_never(self.states.next()) {
             if let State::Connected { session, .. } = state {
                 self.sessions.insert(session);
-                has_left_stalled_server |= task.oracle(|oracle| oracle.stalled_session == Some(session));
+                stall = stall.or(task.oracle(|oracle| oracle.stall_of_session(session)));
             }
         }
-        has_left_stalled_server
+        stall
     }
 
-    /// Returns the kind of each commit to `path` by the client's sessions since the last call.
-    fn take_commits(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
+    /// Returns each commit to `path` by the client's sessions since the last call.
+    fn take_commits(&mut self, task: &Task, path: &'static str) -> Vec<Commit> {
         let node = self.nodes.entry(path).or_default();
         let is_own =
             |oracle: &Oracle, zxid| oracle.transaction(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
-        let (kinds, last_zxid) = task.oracle(|oracle| {
+        let (commits, last_zxid) = task.oracle(|oracle| {
             let commits = oracle.changes_since(node.counted_until).iter().filter(|change| &*change.path == path);
             let own = commits.filter(|change| is_own(oracle, change.zxid));
-            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
+            let own = own.map(|change| Commit { kind: change.kind, stall: oracle.stall_of_write(change.zxid) });
+            (own.collect(), oracle.last())
         });
         node.counted_until = last_zxid;
-        kinds
+        commits
     }
 
     /// Records what a late write may do to `RECREATED_NODE`, after the client has left a stalled
@@ -537,7 +546,13 @@ impl Audit {
     /// Suppose that the server holds back a write that expects version 3. The client resends it to
     /// another server, which raises the version to 4. The late write can now succeed only if the
     /// node is deleted, recreated, and reaches version 3 again.
-    fn allow_late_write_to_recreated_node(&mut self, changed_path: &str, reported: Reported, effect: Effect) {
+    fn allow_late_write_to_recreated_node(
+        &mut self,
+        stall: StallId,
+        changed_path: &str,
+        reported: Reported,
+        effect: Effect,
+    ) {
         let node = self.nodes.entry(RECREATED_NODE).or_default();
         let allowed_late_effect = if node.unknown_writes > 0 {
             // The late write may belong to an earlier call whose outcome is still unknown.
@@ -547,8 +562,16 @@ impl Audit {
         } else {
             AllowedLateEffect::Nothing
         };
-        node.allowed_late_effect = node.allowed_late_effect.max(allowed_late_effect);
+        let allowed = node.allowed_late_effects.entry(stall).or_default();
+        *allowed = allowed_late_effect.max(*allowed);
     }
+}
+
+/// A committed change of an audited node.
+struct Commit {
+    kind: WatchedEventKind,
+    /// The stall that held it back, if it is a late write.
+    stall: Option<StallId>,
 }
 
 /// A client's changes to one node.
@@ -558,20 +581,18 @@ struct NodeChanges {
     counted_until: Zxid,
     /// The number of writes with an unknown outcome that may still be committed.
     unknown_writes: usize,
-    /// What a late write may do to the node. This is never reset, because the audit does not track
-    /// when the stalled server delivers or drops that write.
-    allowed_late_effect: AllowedLateEffect,
+    /// What one late write of each stall may do to the node.
+    allowed_late_effects: BTreeMap<StallId, AllowedLateEffect>,
 }
 
 impl NodeChanges {
-    /// Returns how many of these commits may be unknown or late writes.
-    fn max_commits_of_earlier_calls(&self, commits: &[WatchedEventKind]) -> usize {
-        let late_writes = match self.allowed_late_effect {
-            AllowedLateEffect::Nothing => 0,
-            AllowedLateEffect::SetData => usize::from(commits.contains(&WatchedEventKind::NodeDataChanged)),
-            AllowedLateEffect::Anything => 1,
-        };
-        (self.unknown_writes + late_writes).min(commits.len())
+    /// Returns whether `commit` is an allowed late write, and uses up the allowance of its stall.
+    fn take_late_allowance(&mut self, commit: &Commit) -> bool {
+        match commit.stall.and_then(|stall| self.allowed_late_effects.remove(&stall)) {
+            None | Some(AllowedLateEffect::Nothing) => false,
+            Some(AllowedLateEffect::SetData) => commit.kind == WatchedEventKind::NodeDataChanged,
+            Some(AllowedLateEffect::Anything) => true,
+        }
     }
 
     /// Updates `unknown_writes` after a call during which `commits` writes were committed.
@@ -579,7 +600,7 @@ impl NodeChanges {
         self.unknown_writes = match reported {
             // After a success, no earlier write can still commit: requests of one session keep
             // their order, and servers refuse those of an earlier session. Only a stalled server
-            // breaks that order, and `allowed_late_effect` covers that case.
+            // breaks that order, and `allowed_late_effects` covers that case.
             Reported::Applied => 0,
             // This call has committed nothing, so each commit was an earlier write.
             Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
@@ -652,5 +673,23 @@ impl Reported {
             Self::NotApplied(_) | Self::Failed => commits == 0,
             Self::Unknown | Self::Dropped => commits <= 1 || effect == Effect::AtLeastOnce,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_allows_one_of_its_own_late_writes() {
+        let [stall, next_stall] = [1, 2].map(|zxid| StallId { began_after: Zxid(zxid) });
+        let mut node = NodeChanges::default();
+        node.allowed_late_effects.insert(stall, AllowedLateEffect::SetData);
+        let mut allows = |stall| node.take_late_allowance(&Commit { kind: WatchedEventKind::NodeDataChanged, stall });
+
+        assert!(!allows(None));
+        assert!(!allows(Some(next_stall)));
+        assert!(allows(Some(stall)));
+        assert!(!allows(Some(stall)));
     }
 }

@@ -22,7 +22,8 @@ use super::catch_up;
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
 use super::views::{Subscriber, was_compare_and_set_valid};
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::exceptions::Exception;
+use crate::sim::check::refusal_log::CallScope;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
@@ -175,7 +176,7 @@ impl Publications {
         // Step 2 shows as a creation zxid between the report (step 1) and the write (step 3).
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
-        let is_allowed = oracle.is_late_write(switched_at) && was_recreated;
+        let is_allowed = oracle.allow_if(oracle.is_late_write(switched_at) && was_recreated, Exception::LateUpdate);
         ensure(is_allowed, Self::CHECK, || format!("{config:?} was reported as not applied, but became current later"))
     }
 }

@@ -6,7 +6,8 @@ use zk_proto::{Zxid, client::Error};
 
 use super::task::{ClientEnded, Task};
 use crate::sim::Oracle;
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::exceptions::Exception;
+use crate::sim::check::refusal_log::CallScope;
 
 /// How to get and check the views of one recipe.
 pub(super) struct Subscriber<View, Current, Changed, CheckChange, IsNewest>
@@ -97,5 +98,5 @@ pub(super) fn was_compare_and_set_valid(oracle: &Oracle, path: &str, swap_zxid: 
     // The server compares only versions, so a recreated node with the same version passes too.
     let Some(replaced) = before else { return false };
     let Some(original) = expected.and_then(|mzxid| oracle.node_at(path, mzxid)) else { return false };
-    replaced.czxid != original.czxid && replaced.version == original.version
+    oracle.allow_if(replaced.czxid != original.czxid && replaced.version == original.version, Exception::SameVersion)
 }

@@ -6,6 +6,7 @@ use zk_proto::{SessionId, session::State};
 use super::Simulation;
 use crate::sim::{
     check::{
+        exceptions::Exception,
         progress,
         sessions::{self, Expired},
     },
@@ -29,7 +30,8 @@ impl Simulation {
             }
             // The client is not to blame if its server may have failed to report a heartbeat to the
             // leader.
-            if net.checker.heartbeats.may_be_unreported(session, net.now) {
+            let may_be_unreported = net.checker.heartbeats.may_be_unreported(session, net.now);
+            if net.checker.oracle.allow_if(may_be_unreported, Exception::UnreportedHeartbeat) {
                 continue;
             }
             // The client has told its application that the session cannot expire before

@@ -25,7 +25,7 @@ use zk_proto::{Instant, SessionId, session::State};
 
 use super::{
     Rng,
-    check::sessions,
+    check::{exceptions::Exception, sessions},
     config::Config,
     ensemble::{Ensemble, EnsembleOptions},
     executor::Executor,
@@ -51,6 +51,7 @@ const LEFTOVER_SESSION_LIMIT: Duration = Duration::from_secs(40);
 /// The whole state of one run.
 pub(super) struct Simulation {
     seed: u64,
+    workload_name: &'static str,
     config: Config,
     /// A load test has slow connections and servers instead of faults.
     is_load_test: bool,
@@ -114,6 +115,7 @@ impl Simulation {
         net.trace_line(|| format!("seed {seed}: {servers} servers, {clients} clients, {capacity:?}"));
         Self {
             seed,
+            workload_name: workload.name(),
             config,
             is_load_test,
             net: Rc::new(RefCell::new(net)),
@@ -139,9 +141,11 @@ impl Simulation {
         match self.run_phases() {
             Ok(()) => {
                 let mut net = self.net.borrow_mut();
+                let mut coverage = std::mem::take(&mut net.coverage);
+                net.checker.oracle.exceptions.add_to(&mut coverage, self.workload_name);
                 Ok(Report {
                     simulated: net.now.saturating_since(Instant::ORIGIN),
-                    coverage: std::mem::take(&mut net.coverage),
+                    coverage,
                     digest: net.trace.digest(),
                     trace: net.trace.take(),
                 })
@@ -178,17 +182,25 @@ impl Simulation {
         let mut connected = self.connected_sessions();
         self.run_state.enter(Phase::Leaving);
         self.run_until(deadline)?;
-        // Exempt the sessions that could not be closed. If an old handshake reaches server A after
-        // the client has connected to B, the session moves to A. B then drops the connection
-        // instead of executing the close request, and the session lives until it expires.
-        connected.retain(|(_, session)| !self.ensemble.has_moved(*session));
         let oracle = &self.net.borrow().checker.oracle;
+        connected.retain(|(_, session)| {
+            let is_dropped = oracle.is_alive(*session) && self.may_drop_close(*session, oracle);
+            !oracle.allow_if(is_dropped, Exception::DroppedClose)
+        });
+        sessions::check_closed(&connected, oracle)
+    }
+
+    /// Returns whether a server may drop the connection instead of executing a close request.
+    fn may_drop_close(&self, session: SessionId, oracle: &Oracle) -> bool {
+        // If an old handshake reaches server A after the client has connected to B, the session
+        // moves to A. B then drops the connection, and the session lives until it expires.
+        if self.ensemble.has_moved(session) {
+            return true;
+        }
         // 3.4 drops the connection at a client's first `removeWatches`, which a cache can send just
         // before the close. Only a session with ephemeral nodes then reconnects to close.
-        if self.run_state.server_version == Version::V3_4 {
-            connected.retain(|(_, session)| oracle.session(*session).is_some_and(|life| !life.ephemerals.is_empty()));
-        }
-        sessions::check_closed(&connected, oracle)
+        self.run_state.server_version == Version::V3_4
+            && oracle.session(session).is_none_or(|life| life.ephemerals.is_empty())
     }
 
     /// Returns each process whose client is connected, with its session.

@@ -68,7 +68,7 @@ impl Simulation {
         let mut net = self.net.borrow_mut();
         // Tell the checks to allow a late write of this session, and not to blame the client for
         // failing to reach a server during the stall.
-        net.checker.oracle.stalled_session = Some(session);
+        net.checker.oracle.begin_stall(session);
         net.record_unreachable(process, until);
         net.trace_line(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
         true
@@ -97,13 +97,13 @@ impl Simulation {
 
     pub(super) fn end_server_stall(&mut self) {
         let Some(ServerStall { server, is_handshake_abandoned, .. }) = self.server_stall.take() else { return };
-        self.net.borrow_mut().checker.oracle.stalled_session = None;
         if is_handshake_abandoned && self.ensemble.holds_write(server) {
             self.net.borrow_mut().coverage.count("fault", "late-handshake");
         }
         self.net.borrow_mut().trace_line(|| format!("S{server} ends its stall"));
         // Step 4: the leader accepts the write only after the handshake has moved the session back.
         let order = if is_handshake_abandoned { ReleaseOrder::HandshakesFirst } else { ReleaseOrder::AsReceived };
+        self.net.borrow_mut().checker.oracle.end_stall(order);
         self.ensemble.end_stall(server, order, self.now());
     }
 }

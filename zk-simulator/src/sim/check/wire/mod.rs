@@ -27,7 +27,7 @@ use zk_proto::{
     wire::{Decoder, Jute, split_frame},
 };
 
-use super::{exceptions::RefusalLog, heartbeats::Heartbeats};
+use super::{heartbeats::Heartbeats, refusal_log::RefusalLog};
 use crate::sim::{
     oracle::Oracle,
     report::{Coverage, Trace, Violation},
@@ -277,6 +277,7 @@ impl WireChecker {
             connection.check_reply(frame, oracle, clients, &mut recorder)?;
             let Stage::Open(session) = &connection.stage else { continue };
             if !was_open {
+                oracle.set_process(*session, connection.process);
                 // This frame was the connect response. The connect request counts as a heartbeat.
                 heartbeats.connected(
                     *session,

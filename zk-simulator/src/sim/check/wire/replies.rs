@@ -18,7 +18,7 @@ use super::{
     AUTH_XID, ClientRecords, ConnectionChecker, InFlight, NOTIFICATION_XID, PING_XID, Recorder, SET_WATCHES_XID, Stage,
     consistency::Reply,
 };
-use crate::sim::{check::exceptions::Refused, oracle::Oracle, report::Violation};
+use crate::sim::{check::refusal_log::Refused, oracle::Oracle, report::Violation};
 
 impl ConnectionChecker {
     pub(super) fn check_reply(
@@ -150,6 +150,7 @@ impl ConnectionChecker {
             clients.refusal_log.handle_refusal(Refused {
                 process: self.process,
                 session,
+                op: request.op,
                 path,
                 code,
                 at: recorder.now,

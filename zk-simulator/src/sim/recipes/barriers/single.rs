@@ -17,6 +17,7 @@ use std::time::Duration;
 use zk_proto::{SessionId, Zxid, recipes::Barrier, session::WatchedEventKind};
 
 use super::BarrierScript;
+use crate::sim::check::exceptions::Exception;
 use crate::sim::futures::cancel_after_polls;
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
@@ -56,7 +57,8 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
     // thus checked, only if it comes from that task's current session.
     let Some(setter) = setters_of_path.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
     let is_allowed_late_write = oracle.is_late_write(*zxid) && setter.take_late_write_allowance(session);
-    ensure(setter.has_unresolved_set.get() || is_allowed_late_write, BarrierScript::CHECK, || {
+    let is_allowed = setter.has_unresolved_set.get() || oracle.allow_if(is_allowed_late_write, Exception::LateBarrier);
+    ensure(is_allowed, BarrierScript::CHECK, || {
         format!("client P{} created {path} at {zxid} without an unresolved `set`", setter.task.process_number())
     })
 }
@@ -121,7 +123,7 @@ impl Worker<BarrierScript> {
     /// Allows one late write if a stalled server is holding back the writes of this session.
     fn allow_late_write_if_stalled(&self, setter: &Setter) {
         let session = self.client.session();
-        if self.oracle(|oracle| oracle.stalled_session) == session {
+        if self.oracle(|oracle| oracle.stall_of_session(session?)).is_some() {
             setter.late_write_session.set(session);
         }
     }

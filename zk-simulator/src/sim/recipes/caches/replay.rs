@@ -8,6 +8,7 @@ use zk_proto::{
     recipes::{CacheEvent, CachedNode},
 };
 
+use crate::sim::check::exceptions::Exception;
 use crate::sim::{NodeState, Oracle, Process, Violation};
 
 /// A copy of a cache's tree that is built from the cache's events alone.
@@ -135,7 +136,7 @@ impl Replay {
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
             let is_same_node = at_sync.czxid == now.czxid;
-            if is_same_node && !is_reported && !was_unreadable(path) {
+            if is_same_node && !is_reported && !oracle.allow_if(was_unreadable(path), Exception::HiddenFromView) {
                 return Err(format!(
                     "Synced at {zxid} requires {path} to be {at_sync:?} or newer, but events reported {:?}",
                     self.nodes.get(path)

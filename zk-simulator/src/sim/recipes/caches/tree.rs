@@ -4,16 +4,17 @@
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use zk_proto::{
     client::Client,
     path,
-    recipes::{CacheEvents, ChildrenCache, TreeCache},
+    recipes::{CacheEvents, CachedNode, ChildrenCache, TreeCache},
 };
 
 use super::{edit_once, edit_randomly, replay::Replay};
 use crate::sim::futures::{cancel_after_polls, now_or_never, until_phase};
-use crate::sim::recipes::catch_up;
+use crate::sim::recipes::catch_up::{self, Promise};
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{ClientEnded, NO_POLL_LIMIT};
@@ -230,7 +231,7 @@ impl Worker<Caches> {
             |view, promise| {
                 let is_readable = |path: &&String| !path::ancestors(path).any(|node| view.errors().contains_key(node));
                 for path in paths.iter().filter(is_readable) {
-                    promise.check(path, view.get(path).map(|node| node.stat.mzxid));
+                    check_cached(promise, ROOT, path, view.get(path));
                 }
             },
         )
@@ -243,10 +244,12 @@ impl Worker<Caches> {
             async || edit_once(self, PARENT, &CHILD_NAMES, 1).await,
             async || cache.caught_up().await,
             |view, promise| {
-                promise.check_with(PARENT, view.has_parent(), |node| node.is_some());
+                if view.has_parent() || !promise.may_lack_replaced(PARENT, PARENT) {
+                    promise.check_with(PARENT, view.has_parent(), |node| node.is_some());
+                }
                 let is_readable = |path: &&String| view.errors().all(|(denied, _)| denied != *path);
                 for path in paths.iter().filter(is_readable) {
-                    promise.check(path, view.get(path::name(path)).map(|node| node.stat.mzxid));
+                    check_cached(promise, PARENT, path, view.get(path::name(path)));
                 }
             },
         )
@@ -391,5 +394,12 @@ impl Worker<Caches> {
             // The outer `Result` is that of the timeout, and the inner one that of the cache.
             self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
         }
+    }
+}
+
+/// Checks what a cache at `root` shows of `path` after `caught_up`.
+fn check_cached(promise: Promise<'_>, root: &str, path: &str, shown: Option<&Arc<CachedNode>>) {
+    if shown.is_some() || !promise.may_lack_replaced(root, path) {
+        promise.check(path, shown.map(|node| node.stat.mzxid));
     }
 }

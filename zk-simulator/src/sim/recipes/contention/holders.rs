@@ -19,6 +19,7 @@ use zk_proto::{
     session::State,
 };
 
+use crate::sim::check::exceptions::Exception;
 use crate::sim::check::progress::check_presumed_loss;
 use crate::sim::futures::until_phase;
 use crate::sim::recipes::counter;
@@ -181,13 +182,13 @@ impl Worker<Holding> {
         // session stays unconfirmed, so the loss is justified even though the server was reachable.
         let since = self.now() - session_timeout;
         let was_throttled = self.net.borrow().checker.refusal_log().has_throttled(guard.session(), since);
-        if was_throttled {
-            return;
-        }
         let quorum_reachable_for = self.net.borrow().quorum_reachable_for(self.process_number());
         // Half the session timeout, plus a tolerance, must be enough to confirm the session. If a
         // quorum was reachable for longer, the loss was avoidable, so the run fails.
-        self.expect(check_presumed_loss(quorum_reachable_for, session_timeout));
+        let checked = check_presumed_loss(quorum_reachable_for, session_timeout);
+        if checked.is_err() && !self.allow_if(was_throttled, Exception::ThrottledHolder) {
+            self.expect(checked);
+        }
     }
 
     /// Keeps working for a session timeout, and checks that the client has kept the node meanwhile.

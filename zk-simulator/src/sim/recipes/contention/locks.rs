@@ -14,6 +14,7 @@ use zk_proto::{
 };
 
 use super::{check_all_free, spawn_contenders};
+use crate::sim::check::exceptions::Exception;
 use crate::sim::futures::{cancel_on, inspect_polls};
 use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
@@ -215,9 +216,6 @@ fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
     let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
     let created = last_change(WatchedEventKind::NodeCreated)?.zxid;
-    if oracle.withheld_since(created).any(|withheld| withheld == own) {
-        return None;
-    }
     // Ignore the deletion of an earlier node with this name. Sequence numbers restart when the
     // lock's parent node is recreated, so a resent create can produce the same name again.
     let deletion = last_change(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
@@ -226,7 +224,12 @@ fn sibling_always_ahead_of(oracle: &Oracle, own: &str) -> Option<String> {
     let is_always_ahead = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
     let earlier = changes.iter().take_while(|change| change.zxid < created);
     let mut siblings = earlier.filter(|change| path::parent(&change.path) == path::parent(own));
-    siblings.find(|sibling| is_always_ahead(&sibling.path)).map(|sibling| sibling.path.to_string())
+    let blocker = siblings.find(|sibling| is_always_ahead(&sibling.path))?;
+    let has_missed_event = oracle.withheld_since(created).any(|withheld| withheld == own);
+    if oracle.allow_if(has_missed_event, Exception::WithheldFromWaiter) {
+        return None;
+    }
+    Some(blocker.path.to_string())
 }
 
 #[cfg(test)]

@@ -10,7 +10,8 @@ use zk_proto::{
 };
 
 use super::{Decimal, INVALID_DATA, Seen, has_value};
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::exceptions::Exception;
+use crate::sim::check::refusal_log::CallScope;
 use crate::sim::recipes::catch_up;
 use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
@@ -213,5 +214,6 @@ fn was_compare_and_set_valid(oracle: &Oracle, path: &str, write_zxid: Zxid, expe
     // path has reached the same version. Search the history for such a deleted node.
     let past_states = oracle.states(path, Zxid(0), before).into_iter().flatten();
     let mut deleted_nodes = past_states.filter(|node| node.czxid != replaced.czxid);
-    deleted_nodes.any(|node| node.version == replaced.version && is_expected(node))
+    let has_same_version = deleted_nodes.any(|node| node.version == replaced.version && is_expected(node));
+    oracle.allow_if(has_same_version, Exception::SameVersion)
 }

@@ -17,7 +17,7 @@ use zk_proto::{
 
 use super::task::Task;
 use crate::sim::NodeState;
-use crate::sim::check::exceptions::CallScope;
+use crate::sim::check::refusal_log::CallScope;
 
 pub use maps::Maps;
 pub use single::Values;

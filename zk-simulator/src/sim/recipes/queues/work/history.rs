@@ -2,7 +2,8 @@
 //!
 //! A claim has the name of its entry. So a session that deletes `entries/x` must own `taken/x`.
 //!
-//! Also, no item may be lost. An item may be put twice only if its producer has allowed that.
+//! Also, an item stays until it is acknowledged. It may be put twice only if its producer has
+//! allowed that.
 //!
 //! If the run's `WorkScript` sets `max_claims`, each claim raises the entry's version by one. An
 //! item that is claimed more often than that is *diverted*: moved to the dead-letter queue.
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zk_proto::{Zxid, client::Error, path, recipes::Put, session::WatchedEventKind};
 
 use super::{QueuePaths, WorkScript};
+use crate::sim::check::exceptions::Exception;
 use crate::sim::recipes::queues::{FOREIGN_CHILD, check_put, item_text};
 use crate::sim::recipes::script::check_none_left;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
@@ -39,6 +41,8 @@ pub(super) struct Ledger {
     pub(super) items: BTreeMap<String, ItemRecord>,
     /// The path and `czxid` of each entry that was acknowledged successfully.
     pub(super) acked: BTreeSet<(String, Zxid)>,
+    /// The entries for which a worker has called `ack`.
+    pub(super) begun_acks: BTreeSet<String>,
     /// Entries and claims that a simulated operator tried to delete, without using the recipe.
     pub(super) operator_deletes: BTreeSet<String>,
     /// The keys that clients have tried to remove. Such items may disappear undelivered.
@@ -100,9 +104,9 @@ impl Ledger {
         // The deleted node is an entry or its claim. Both have the same name, under different
         // parents.
         let entry = format!("{}/{}", paths.entries, path::name(&change.path));
-        let has_known_item = self.items.contains_key(&item_text(oracle.data_at(&entry, zxid_before)));
-        if !has_known_item {
-            return Ok(());
+        let Some(item) = self.items.get(&item_text(oracle.data_at(&entry, zxid_before))) else { return Ok(()) };
+        if *change.path == entry {
+            self.check_entry_was_settled(item, change, oracle)?;
         }
         let Some(transaction) = oracle.transaction(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
@@ -114,10 +118,23 @@ impl Ledger {
         // fail.
         let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
         let may_be_operator = self.operator_deletes.contains(&*change.path);
-        let is_valid = owner == Some(transaction.session) || may_be_operator || may_be_former_holder;
+        let is_valid = owner == Some(transaction.session)
+            || may_be_operator
+            || oracle.allow_if(may_be_former_holder, Exception::FormerHolder);
         ensure(is_valid, "without a claim", || {
             format!("session {} deleted {}, but the claim's owner is {owner:?}", transaction.session, change.path)
         })
+    }
+
+    /// Checks that `deletion` has moved `item`, or that a client has asked for it.
+    fn check_entry_was_settled(&self, item: &ItemRecord, deletion: &Change, oracle: &Oracle) -> Result<(), Violation> {
+        let Change { zxid, path: entry, .. } = deletion;
+        let data = oracle.data_at(entry, Zxid(zxid.0 - 1));
+        let is_moved = oracle.writes_of(data).contains(zxid);
+        let is_requested = self.begun_acks.contains(&**entry)
+            || self.operator_deletes.contains(&**entry)
+            || item.key.is_some_and(|key| self.removed_keys.contains(key));
+        ensure(is_moved || is_requested, "lost", || format!("{entry} was deleted at {zxid} without an ack"))
     }
 
     /// Checks that no item is lost, that no take misses an item, and that no claim is left.
