@@ -64,6 +64,21 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
 }
 
 #[test]
+fn a_root_that_one_transaction_replaces_is_absent_until_it_is_read_again() {
+    run(async |env| {
+        env.other_client.create("/t", b"old").await.unwrap();
+        let cache = TreeCache::new(&env.client, "/t").unwrap();
+        let before = cache.synced().await.unwrap();
+        env.limit_replies_per_second(50);
+
+        env.other_client.multi().delete("/t", None).create("/t", b"new").await.unwrap();
+
+        assert!(cache.changed(&before).await.unwrap().get("/t").is_none());
+        assert_eq!(cache.caught_up().await.unwrap().get("/t").unwrap().data, "new");
+    });
+}
+
+#[test]
 fn an_unreadable_new_node_holds_back_no_removal() {
     // A cache also checks nodes with `exists`. For an unreadable node, that succeeds on the
     // in-memory 3.8 and fails on 3.9. The view must be the same on both.

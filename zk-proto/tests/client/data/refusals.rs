@@ -1,4 +1,4 @@
-//! Releases while the server [refuses writes](crate::support::refusals) because of a quota.
+//! Releases and numbers while the server [refuses requests](crate::support::refusals).
 
 use crate::{prelude::*, support::recipes::settings};
 
@@ -32,5 +32,24 @@ fn an_abandoned_draft_that_fills_the_quota_is_pruned() {
 
         assert_eq!(releases.prune().await, Ok(1));
         assert_eq!(env.children("/a/releases"), [name]);
+    });
+}
+
+#[test]
+fn an_exact_addition_is_unknown_if_its_reply_is_lost_and_its_marker_is_unreadable() {
+    run(async |env| {
+        env.other_client.multi().create("/n", b"0").create("/n-ops", b"").await.unwrap();
+        let number = AtomicNumber::new(&env.client, "/n").unwrap().layout(NumberLayout::Decimal);
+        let mut lost_reply = Some(Fault::Disconnect(Lost::Reply));
+        env.set_fault_filter(move |_, request| match request.op {
+            OpCode::Multi => lost_reply.take(),
+            OpCode::Exists => Some(Fault::Refuse(ErrorCode::NoAuth)),
+            _ => None,
+        });
+
+        let outcome = number.effect(Effect::ExactlyOnce).add(1).await.unwrap();
+
+        assert_eq!(outcome, Outcome::Unknown);
+        assert_eq!(env.data("/n"), Some("1".into()));
     });
 }

@@ -1,6 +1,9 @@
 //! Groups and kept nodes stay correct with [late writes](crate::support::late_writes).
 
-use crate::{prelude::*, support::late_writes::with_late_write};
+use crate::{
+    prelude::*,
+    support::late_writes::{STALL_MS, with_late_write},
+};
 
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
@@ -52,6 +55,32 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
             .await;
 
             assert_eq!(env.children("/k"), [""; 0], "{mode:?}");
+        });
+    }
+}
+
+#[test]
+fn a_sequential_kept_node_deletes_its_late_duplicate_and_keeps_the_node_that_it_has_reported() {
+    for (lands_before_retry, kept_name) in [(false, "n0000000000"), (true, "n0000000001")] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/k", b"").await.unwrap();
+
+            let (_kept, reported) = with_late_write(&env, OpCode::Create2, async {
+                let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(KeptMode::EphemeralSequential).keep();
+                if lands_before_retry {
+                    let_task_start(&env).await;
+                    env.refuse_all(&[OpCode::Create2], ErrorCode::ThrottledOp);
+                    env.sleep_ms(STALL_MS).await;
+                    env.clear_fault_filter();
+                }
+                let reported = kept.established().await.unwrap();
+                (kept, reported)
+            })
+            .await;
+
+            assert_eq!(env.children("/k"), [kept_name]);
+            assert_eq!(env.czxid(&reported.path), Some(reported.created));
+            assert_eq!(env.sent_count(OpCode::Delete), 1);
         });
     }
 }

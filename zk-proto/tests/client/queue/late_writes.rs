@@ -1,6 +1,9 @@
 //! Work queues stay correct with [late writes](crate::support::late_writes).
 
-use crate::{prelude::*, support::late_writes::with_late_write};
+use crate::{
+    prelude::*,
+    support::late_writes::{STALL_MS, with_late_write},
+};
 
 /// If the late delete of `nack` removed the next worker's claim, that worker could not acknowledge
 /// the item. So `nack` keeps the claim until the stall is over.
@@ -30,6 +33,27 @@ fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
         env.other_client.delete(delivery.item().path()).await.unwrap();
 
         assert_eq!(with_late_write(&env, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
+    });
+}
+
+/// The resend finds no claim. `ClaimLost` would say that the call has changed nothing.
+#[test]
+fn an_ack_whose_late_copy_overtakes_its_resend_is_unknown() {
+    run_with_short_session(async |env| {
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+        let delivery = queue.take().await.unwrap();
+        let delay_resend = async {
+            env.sleep_ms(100).await;
+            env.refuse_all(&[OpCode::Multi], ErrorCode::ThrottledOp);
+            env.sleep_ms(STALL_MS).await;
+            env.clear_fault_filter();
+        };
+
+        let (settled, ()) = with_late_write(&env, OpCode::Multi, zip(delivery.ack(), delay_resend)).await;
+
+        assert_eq!(settled, Ok(Settled::Unknown));
+        assert_eq!(queue.len().await, Ok(0));
     });
 }
 
