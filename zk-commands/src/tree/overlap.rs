@@ -5,7 +5,7 @@
 //! which are equal in an ensemble that was restored from a snapshot. So this module commits empty
 //! transactions through both sessions: within one ensemble, their zxids never decrease.
 
-use zk_proto::{Zxid, client::Error, code::ErrorCode, request::Op};
+use zk_proto::{Zxid, client::Error, request::Op};
 
 use super::{compare::TreeRoot, rebase::relative_path};
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     session::Session,
 };
 
-/// How many times a transaction is sent if the connection breaks or the server throttles it.
+/// How many times a transaction is sent if the connection breaks.
 const ATTEMPTS: usize = 4;
 
 /// Returns whether one tree contains the other. Changes no node.
@@ -52,12 +52,13 @@ fn is_same_ensemble(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool, F
 /// `sync`, it cannot be answered by a leader that has lost its quorum.
 fn empty_transaction(session: &Session) -> Result<Zxid, Error> {
     let client = &session.without_chroot;
+    let send = || client.multi().op(Op::check("/", None)).timeout(session.request_timeout).send();
     let mut attempts = 1;
     loop {
-        match client.multi().op(Op::check("/", None)).timeout(session.request_timeout).wait() {
+        match session.resend_throttled(send().wait(), send) {
             // A transaction that fails has a zxid too.
             Ok(_) | Err(Error::Multi(_)) => return Ok(client.last_zxid()),
-            Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp)) if attempts < ATTEMPTS => attempts += 1,
+            Err(Error::Lost) if attempts < ATTEMPTS => attempts += 1,
             Err(error) => return Err(error),
         }
     }

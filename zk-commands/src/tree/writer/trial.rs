@@ -21,10 +21,10 @@ use crate::{
     interrupt,
     runtime::Wait,
     session::Session,
-    tree::window::pipelined_once,
+    tree::window::pipelined,
 };
 
-/// The most attempts for a write that is safe to resend, if it is lost or throttled.
+/// The most attempts for a write that is safe to resend, if it is lost.
 pub(super) const ATTEMPTS: usize = 4;
 /// Larger batches need fewer trials, but all items of a refused batch must be tried one by one.
 const ITEMS_PER_BATCH: usize = 250;
@@ -67,13 +67,13 @@ pub(crate) fn run_each<I>(
         multi.timeout(session.request_timeout).send()
     };
     let mut results = Vec::new();
-    for (item, mut result) in pipelined_once(items, send) {
+    for (item, mut result) in pipelined(session, items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {
-            if !matches!(result, Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp))) {
+            if !matches!(result, Err(Error::Lost)) {
                 break;
             }
-            result = send(&item).wait();
+            result = session.resend_throttled(send(&item).wait(), || send(&item));
         }
         let refused = first_refused_op(session, &ops(&item), result)?;
         results.push((item, refused));

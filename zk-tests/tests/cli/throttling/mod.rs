@@ -3,6 +3,8 @@
 
 mod proxy;
 
+use std::cell::Cell;
+
 use self::proxy::{Request, Throttle};
 use crate::prelude::*;
 
@@ -106,6 +108,35 @@ fn counters_advance_by_exactly_their_steps() {
     let each_multi_once = |request: &Request<'_>| request.op == OpCode::Multi && request.attempt == 1;
 
     assert_same_effect(each_multi_once, "import /c", r#"[{"path":"/","counter":7}]"#);
+}
+
+#[test]
+fn transactions_and_permission_trials_are_resent_more_than_a_few_times() {
+    let five_times = |request: &Request<'_>| request.op == OpCode::Multi && request.attempt % 6 != 0;
+
+    assert_same_effect(five_times, "mv /a/changed /c", "");
+    assert_same_effect(five_times, "acl set -R /a ip:127.0.0.1:rwa", "");
+}
+
+#[test]
+fn a_resent_move_detects_a_change_after_its_first_attempt() {
+    let (server, other) = server_with_trees();
+    // The move's check begins with a sync, which no trial follows.
+    let has_checked = Cell::new(false);
+    let throttle = Throttle::start(&server, move |request| {
+        let is_throttled = request.op == OpCode::Multi && has_checked.get() && request.attempt == 1;
+        has_checked.set(has_checked.get() || request.op == OpCode::Sync);
+        if is_throttled {
+            // The transaction cannot check the version of an ACL.
+            other.ok("acl add /a/changed ip:127.0.0.3:r");
+        }
+        is_throttled
+    });
+
+    throttle.zk.run("mv /a/changed /c").fails(exit::CONFLICT, &["nothing was changed"]);
+
+    assert_eq!(throttle.count(), 1);
+    assert!(server.node("/a/changed").is_some() && server.node("/c").is_none());
 }
 
 #[test]
