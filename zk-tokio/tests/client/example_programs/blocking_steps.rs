@@ -291,3 +291,21 @@ fn a_host_that_cannot_record_its_job_exits_20_s_after_a_signal() {
         hosts.expect_exit_within(2).await;
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn both_loops_can_run_in_a_spawned_task() {
+    async fn job(_period: u64) -> Result<(), Box<dyn std::error::Error>> {
+        Ok(())
+    }
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let signal = || time::sleep(Duration::from_secs(2));
+
+    let task = tokio::spawn(async move {
+        leader::run(&client, leader::stop_on(signal()), || future::ready(Ok(()))).await?;
+        once_per_period::run(&client, once_per_period::stop_on(signal()), || 10, job).await
+    });
+
+    assert_eq!(task.await.unwrap(), Ok(()));
+    assert_eq!(node_text(&cluster, "/search/report").as_deref(), Some("10 done"));
+}
