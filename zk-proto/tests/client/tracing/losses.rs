@@ -166,7 +166,7 @@ fn a_guard_is_lost_and_logged_when_a_failed_login_ends_its_client() {
         let guard = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
         run_until_idle(&env).await;
 
-        env.client.add_auth(AuthInfo::new("unknown-scheme", "secret")).await.unwrap_err();
+        env.client.add_auth(AuthInfo::new("unknown-scheme", b"secret")).await.unwrap_err();
         run_until_idle(&env).await;
 
         recorder.assert_one_warning(&["lock lost", "cause=SessionOver"]);
