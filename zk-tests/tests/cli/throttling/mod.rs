@@ -112,7 +112,8 @@ fn counters_advance_by_exactly_their_steps() {
 
 #[test]
 fn transactions_and_permission_trials_are_resent_more_than_a_few_times() {
-    let five_times = |request: &Request<'_>| request.op == OpCode::Multi && request.attempt % 6 != 0;
+    let five_times =
+        |request: &Request<'_>| matches!(request.op, OpCode::Multi | OpCode::Sync) && request.attempt % 6 != 0;
 
     assert_same_effect(five_times, "mv /a/changed /c", "");
     assert_same_effect(five_times, "acl set -R /a ip:127.0.0.1:rwa", "");
