@@ -5,13 +5,18 @@ use crate::{TIMEOUT, eventually, make_serial_requests, prelude::*, server_and_cl
 const LIMIT: Duration = Duration::from_millis(50);
 
 /// How much later a timeout may end a call. A busy machine can exceed any such bound, so tests
-/// measure again until they have one run within it.
+/// measure up to three times.
 const GRACE: Duration = Duration::from_millis(400);
 
 /// Makes enough serial requests that callers take over reading the socket from the background
 /// thread.
 fn let_callers_read_the_socket(client: &Client) {
     make_serial_requests(client, 100);
+}
+
+#[track_caller]
+fn assert_one_run_on_time(run: impl Fn() -> bool) {
+    assert!((0..3).any(|_| run()), "each run was late");
 }
 
 fn is_on_time(elapsed: Duration, limit: Duration) -> bool {
@@ -22,7 +27,7 @@ fn is_on_time(elapsed: Duration, limit: Duration) -> bool {
 
 #[test]
 fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
-    eventually(|| {
+    assert_one_run_on_time(|| {
         let (server, client) = server_and_client();
         let_callers_read_the_socket(&client);
         server.pause();
@@ -83,7 +88,7 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
 #[test]
 fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
-    eventually(|| {
+    assert_one_run_on_time(|| {
         let (_server, client) = server_and_client();
         let (sender, receiver) = mpsc::channel();
         let begin = Instant::now();
@@ -106,7 +111,7 @@ fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
 
 #[test]
 fn a_timeout_fires_when_the_server_reads_nothing() {
-    eventually(|| {
+    assert_one_run_on_time(|| {
         let (server, client) = server_and_client();
         wait_or_panic(client.create("/a", b"")).unwrap();
         server.pause();
