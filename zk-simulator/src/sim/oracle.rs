@@ -215,6 +215,7 @@ impl Oracle {
 
     /// Counts a use of `exception` if it `applies`, and returns whether it does. Call this only
     /// after the check's normal conditions have failed, so that the count shows the need for it.
+    /// An exception that skips a whole check counts the skipped checks instead.
     pub(crate) fn allow_if(&self, applies: bool, exception: Exception) -> bool {
         if applies {
             self.exceptions.count(exception);

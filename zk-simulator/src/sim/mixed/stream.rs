@@ -155,7 +155,7 @@ impl EventSequenceChecker {
         // Even 3.9 omits the zxid when it replays a missed event, as for a one-shot watch that
         // `setWatches` restores. The client passes that event to all watches of the path, including
         // this one. It is outside of this watch's sequence, so skip it.
-        if oracle.events_have_zxids && zxid.is_none() {
+        if oracle.allow_if(oracle.events_have_zxids && zxid.is_none(), Exception::ReplayedEvent) {
             return Ok(());
         }
         if self.is_resyncing() { self.check_during_resync(event) } else { self.check_is_due(&event, oracle) }
