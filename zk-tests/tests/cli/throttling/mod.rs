@@ -122,11 +122,15 @@ fn transactions_and_permission_trials_are_resent_more_than_a_few_times() {
 #[test]
 fn a_resent_move_detects_a_change_after_its_first_attempt() {
     let (server, other) = server_with_trees();
-    // The move's check begins with a sync, which no trial follows.
-    let has_checked = Cell::new(false);
+    let latest_ops = Cell::new([OpCode::Ping; 3]);
     let throttle = Throttle::start(&server, move |request| {
-        let is_throttled = request.op == OpCode::Multi && has_checked.get() && request.attempt == 1;
-        has_checked.set(has_checked.get() || request.op == OpCode::Sync);
+        let [_, second_last, last] = latest_ops.get();
+        if request.op == OpCode::Ping {
+            return false;
+        }
+        latest_ops.set([second_last, last, request.op]);
+        // Unlike a permission trial, the move's transaction directly follows the check of its node.
+        let is_throttled = latest_ops.get() == [OpCode::Sync, OpCode::Exists, OpCode::Multi];
         if is_throttled {
             // The transaction cannot check the version of an ACL.
             other.ok("acl add /a/changed ip:127.0.0.3:r");
