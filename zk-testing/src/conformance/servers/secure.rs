@@ -98,3 +98,8 @@ impl SecureServer {
         matches!(self.kind, SecureKind::Real(_))
     }
 }
+
+// The fields clean up by themselves, but the released API includes this implementation.
+impl Drop for SecureServer {
+    fn drop(&mut self) {}
+}
