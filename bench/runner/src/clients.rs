@@ -66,8 +66,11 @@ const EXTENDED: &[Workload] =
     &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
 /// The workloads that also run with the caller on the main thread.
 const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks, Tree];
+const FROM_MAIN_WITHOUT_TREE: &[Workload] = &[OneByOne, Reads, Writes, Tasks];
 const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
 const BASIC_WITHOUT_REWATCH: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle];
+const BASIC_AND_BURST: &[Workload] =
+    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Burst];
 const BASIC_AND_TREE: &[Workload] =
     &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree];
 
@@ -118,8 +121,8 @@ impl Candidate {
 fn candidates() -> Vec<Candidate> {
     let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, ALL);
     let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
-    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC);
-    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC);
+    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC_AND_BURST);
+    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC_AND_BURST);
     let curator = Candidate::new("curator", build_java("Caches", CURATOR_JARS), Speed::Medium, &[Tree]);
     vec![
         Candidate::rust(BASELINE, Speed::Fast, WITHOUT_REAL_SERVER).single_threaded(),
@@ -137,8 +140,10 @@ fn candidates() -> Vec<Candidate> {
         zookeeper_client.variant("zookeeper-client-main", "main").only(FROM_MAIN),
         tokio_zookeeper.variant("tokio-zookeeper-ct", "ct").single_threaded(),
         tokio_zookeeper.variant("tokio-zookeeper-mt", "mt"),
+        tokio_zookeeper.variant("tokio-zookeeper-main", "main").only(FROM_MAIN_WITHOUT_TREE),
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
+        zookeeper_async.variant("zookeeper-async-main", "main").only(FROM_MAIN_WITHOUT_TREE),
         Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
         Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
         Candidate::new("java", build_java("Client", &[]), Speed::Medium, EXTENDED),

@@ -5,7 +5,7 @@
 //! | `--rounds N` | measures each client N times |
 //! | `--workloads latency,reads` | selects workloads |
 //! | `--clients baseline,zk-tokio-ct` | selects clients |
-//! | `--against CLIENT` | reports each round's ratio to this client, in separate files |
+//! | `--against CLIENT` | reports each round's ratio to this client and to the best peer, in separate files |
 //! | `--out FOLDER` | writes the results there |
 //! | `--scale X` | multiplies the number of operations, for example by 0.1 |
 //! | `--real` | uses a real ZooKeeper instead of `bench-server` |

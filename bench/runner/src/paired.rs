@@ -8,7 +8,7 @@ use std::fmt::Write;
 use crate::{
     Result,
     plan::{PLANS, Plan},
-    results::Results,
+    results::{Results, Spread, is_ours, is_rate},
     round::{Figures, Samples, record},
     table::EMPTY_CELL,
 };
@@ -45,7 +45,8 @@ pub(crate) fn run_rounds(
 pub(crate) fn render(results: &Results, reference: &str) -> String {
     let mut text = format!(
         "Each round's figure is divided by that of `{reference}`. Medians of these ratios, with the \
-         quartiles in brackets. Quartiles that include 1 are a tie.\n"
+         quartiles in brackets. Quartiles that include 1 are a tie.\n\n\
+         With several peers, a row \"÷ best peer\" divides by the peer that does best in each column.\n"
     );
     for missing in &results.missing {
         _ = writeln!(text, "\nNot measured: {missing}.");
@@ -73,6 +74,27 @@ fn append_table(results: &Results, plan: &Plan, reference: &str, text: &mut Stri
         let rounds = ratios[0].len();
         let cells: Vec<_> = ratios.into_iter().map(cell).collect();
         _ = writeln!(text, "| {client} | {rounds} | {} |", cells.join(" | "));
+    }
+    if results.peers(plan.name).count() < 2 {
+        return;
+    }
+    for client in results.clients(plan.name).filter(|client| is_ours(client)) {
+        let cells: Vec<_> = metrics.iter().map(|metric| best_peer_cell(results, plan, client, metric.key)).collect();
+        _ = writeln!(text, "| {client} ÷ best peer | | {} |", cells.join(" | "));
+    }
+}
+
+/// Returns the ratio to the peer against which `client` has the worst median, and that peer's name.
+fn best_peer_cell(results: &Results, plan: &Plan, client: &str, metric: &str) -> String {
+    let comparisons = results.peers(plan.name).filter_map(|peer| {
+        let ratios = results.ratios(plan.name, client, peer, metric);
+        let median = Spread::of(ratios.iter().copied())?.median;
+        let disadvantage = if is_rate(metric) { median.recip() } else { median };
+        Some((disadvantage, peer, ratios))
+    });
+    match comparisons.max_by(|(a, ..), (b, ..)| a.total_cmp(b)) {
+        Some((_, peer, ratios)) => format!("{}: {peer}", cell(ratios)),
+        None => EMPTY_CELL.to_owned(),
     }
 }
 
@@ -139,6 +161,30 @@ mod tests {
 
         // The ratio of the medians would be 2.
         assert!(text.ends_with("| ours | 3 | 0.50 (0.50–1.25), tie | – | – |\n"), "{text}");
+    }
+
+    #[test]
+    fn each_column_has_its_own_best_peer() {
+        let samples = |client: &str, cost: f64, rate: f64| {
+            let metrics = [("cpu_us_per_op".to_owned(), vec![cost]), ("ops_per_s".to_owned(), vec![rate])];
+            (client.to_owned(), Samples::from(metrics))
+        };
+        let mut results = Results::default();
+        results.replace(
+            "reads",
+            vec![
+                samples("baseline", 0.1, 900.0),
+                samples("zk-ours", 1.0, 100.0),
+                samples("cheap", 2.0, 50.0),
+                samples("fast", 4.0, 125.0),
+                samples("reference", 5.0, 10.0),
+            ],
+        );
+
+        let text = render(&results, "reference");
+
+        let row = "| zk-ours ÷ best peer | | 0.50 (0.50–0.50): cheap | 0.80 (0.80–0.80): fast | – |\n";
+        assert!(text.ends_with(row), "{text}");
     }
 
     #[test]

@@ -64,6 +64,12 @@ impl Results {
         self.workloads.get(workload).and_then(Value::as_object).into_iter().flatten().map(|(name, _)| name.as_str())
     }
 
+    /// Returns the clients of other projects in a workload.
+    pub(crate) fn peers(&self, workload: &str) -> impl Iterator<Item = &str> {
+        // The baseline is not a client library: it only sends pre-encoded requests.
+        self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE)
+    }
+
     /// Returns a metric of a client, if it was measured.
     pub(crate) fn spread(&self, workload: &str, client: &str, metric: &str) -> Option<Spread> {
         // JSON has null for a number that is not finite.
@@ -83,10 +89,8 @@ impl Results {
     /// Returns the best median of a metric among the clients of other projects: the highest rate,
     /// or the lowest cost.
     pub(crate) fn best_peer(&self, workload: &str, metric: &str) -> Option<f64> {
-        // The baseline is not a client library: it only sends pre-encoded requests.
-        let peers = self.clients(workload).filter(|client| !is_ours(client) && *client != BASELINE);
-        let better = if metric.ends_with("_per_s") { f64::max } else { f64::min };
-        peers.filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(better)
+        let better = if is_rate(metric) { f64::max } else { f64::min };
+        self.peers(workload).filter_map(|client| Some(self.spread(workload, client, metric)?.median)).reduce(better)
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
@@ -109,6 +113,11 @@ impl Results {
         fs::write(path, serde_json::to_string_pretty(&value)?)?;
         Ok(())
     }
+}
+
+/// Returns whether more of a metric is better. All other metrics are costs.
+pub(crate) fn is_rate(metric: &str) -> bool {
+    metric.ends_with("_per_s")
 }
 
 /// Returns whether a client belongs to this project.

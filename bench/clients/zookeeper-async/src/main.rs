@@ -1,5 +1,5 @@
-//! Benchmarks the crate `zookeeper-async`, on tokio's current-thread runtime (flavour `ct`) or
-//! with two workers (`mt`).
+//! Benchmarks the crate `zookeeper-async`, on tokio's current-thread runtime (flavour `ct`), or
+//! with two workers and the caller in a task (`mt`) or on the main thread (`main`).
 
 use std::{
     future::Future,
