@@ -25,16 +25,8 @@
 //!
 //! # Capacity
 //!
-//! Measured in 0.1.0 by `cargo run --release -p zk-tests --example measure`, on loopback,
-//! with one virtual processor for the server and one for the client:
-//!
-//! | | time | memory of the process |
-//! |---|---|---|
-//! | 10,000 idle sessions, each with a connection | 0.4 s | 7 MiB, 810 bytes each, not counting kernel memory |
-//! | 1,000,000 nodes of 10 bytes, 1,000 to a parent | 2.6 s | 300 MiB, 310 bytes each |
-//! | 5,000,000 pipelined `getData` of those nodes, with those sessions | 2.6 s | |
-//!
-//! That is 1,900,000 reads a second, or 2,700,000 per second of the server's CPU time.
+//! In the repository, `cargo run --release -p zk-tests --example measure` measures the server's
+//! speed and memory with 10,000 sessions and 1,000,000 nodes.
 
 mod builder;
 mod event_loop;

@@ -45,8 +45,8 @@ const MAX_OPERATIONS: usize = 1000;
 /// # }
 /// ```
 ///
-/// The server applies the operations in their order, in transactions of up to 1,000. This is about
-/// ten times as fast as one request for each. Because of the order, one list can create a node
+/// The server applies the operations in their order, in transactions of up to 1,000. This is
+/// several times as fast as one request for each. Because of the order, one list can create a node
 /// before its children, and delete it after them.
 ///
 /// In a spawned task, an iterator whose closure takes a reference does not compile: "implementation

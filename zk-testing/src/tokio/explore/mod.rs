@@ -210,7 +210,7 @@ impl Explorer {
     }
 
     /// Also runs each fault together with each later one, including those that hit the recovery
-    /// from the first. A test of 10 requests then takes about 6,000 runs instead of 100.
+    /// from the first. The number of runs then grows with the square of the test's requests.
     pub fn pairs(mut self) -> Self {
         self.has_pairs = true;
         self
