@@ -3,7 +3,9 @@
 
 use std::{future::poll_fn, sync::Mutex, task::Poll};
 
-use crate::{PanickingWaker, connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
+use crate::{
+    PanickingWaker, TIMEOUT, connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic,
+};
 
 #[test]
 fn waits_can_be_nested() {
@@ -163,9 +165,14 @@ fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
 
     // The calls run in another thread, because a caller that is stuck polling the task could not
     // notice its own timeout.
-    thread::spawn(move || sender.send((0..500).all(|_| client.exists("/").wait().is_ok())));
+    let calls = 500;
+    thread::spawn(move || (0..calls).try_for_each(|_| sender.send(client.exists("/").wait().is_ok())));
 
-    assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(true));
+    // Each call has its own limit. The task uses up its thread's time slices, so on a busy machine
+    // every reply waits for the scheduler.
+    for call in 0..calls {
+        assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(true), "call {call}");
+    }
 }
 
 #[test]

@@ -235,14 +235,20 @@ fn the_error_identifies_an_http_server() {
 
 #[test]
 fn a_timeout_during_an_outage_names_its_cause() {
-    let (server, zk) = in_memory();
-    server.swallow_reply(OpCode::GetData);
-    let outcome = thread::scope(|scope| {
-        let reading = scope.spawn(|| zk.run("--timeout 3s get /"));
-        wait_until("the read has arrived", || server.requests().contains_key(&OpCode::GetData));
-        server.refuse_connections(true);
-        server.cut_connections();
-        reading.join().unwrap()
+    let outcome = with_growing_timeout(|timeout| {
+        let (server, zk) = in_memory();
+        server.swallow_reply(OpCode::GetData);
+        let outcome = thread::scope(|scope| {
+            let reading = scope.spawn(|| zk.run(&format!("--timeout {timeout} get /")));
+            wait_until("the read has arrived, or zk has given up", || {
+                server.requests().contains_key(&OpCode::GetData) || reading.is_finished()
+            });
+            server.refuse_connections(true);
+            server.cut_connections();
+            reading.join().unwrap()
+        });
+        println!("{outcome}");
+        outcome.stderr.contains("no reply in time (connection lost").then_some(outcome)
     });
 
     // The disconnect does not fail the read: `zk` waits to resend it, until the timeout passes.

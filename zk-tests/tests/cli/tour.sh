@@ -86,7 +86,9 @@ cd config
 pwd
 get db
 LINES
-prints $'/config/db\n/config/new' zk complete -- "zk get /config/"
+# A completion gives up after two seconds, which a busy machine can exceed.
+completions() { zk complete -- "$1" || zk complete -- "$1" || zk complete -- "$1"; }
+prints $'/config/db\n/config/new' completions "zk get /config/"
 
 # The past.
 zk log --path /config/db "$FILES" 2>/dev/null | grep -q 'delete /config/db, was "host=db2"'

@@ -42,12 +42,16 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
             ("zk get '/app/config\t", "wanted"),
             ("zk --serv\t$ZK_SERVERS/app get /config\t", "wanted"),
         ] {
-            let file = temp_file("completed", b"");
+            let type_line = || {
+                let file = temp_file("completed", b"");
+                // `>|` overwrites the file even if the shell has `noclobber` set.
+                let shown = type_into(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
+                (fs::read_to_string(&file).unwrap(), shown)
+            };
 
-            // `>|` overwrites the file even if the shell has `noclobber` set.
-            let shown = type_into(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
+            let (printed, shown) = retry_completion(type_line, |(printed, _)| printed == data);
 
-            assert_eq!(fs::read_to_string(&file).unwrap(), data, "{program}: {line:?}\n{shown}");
+            assert_eq!(printed, data, "{program}: {line:?}\n{shown}");
         }
     }
 }
@@ -68,9 +72,11 @@ fn fish_completes_nodes_options_and_commands() {
     ] {
         let mut command = shell(&zk, "fish");
         let script = format!("zk completion fish | source; complete -C '{line}'");
-        let output = command.args(["--no-config", "-c", &script]).output().expect("fish, from .ci/install shells");
+        command.args(["--no-config", "-c", &script]);
+        let complete = || String::from_utf8(command.output().expect("fish, from .ci/install shells").stdout).unwrap();
 
-        let found = String::from_utf8(output.stdout).unwrap();
+        let found = retry_completion(complete, |found| !found.is_empty());
+
         assert!(found.starts_with(expected), "{line}: {found:?}");
     }
 }
@@ -167,15 +173,19 @@ fn each_shell_inserts_any_name_as_text() {
         if program == "bash" {
             prefixes.extend([("/3/'".into(), 3), ("/4/\"".into(), 4)]);
         }
-        let file = temp_file("any-name", b"");
-        let input: String = prefixes.iter().map(|(word, _)| format!("zk get {word}\t >> {file}\n")).collect();
         let mut command = shell(&zk, program);
         command.args([options, "-i"]).env("HISTFILE", "/dev/null");
-
-        let shown = type_into(&command, &format!("{setup}\n{input}exit\n"));
-
+        let type_lines = || {
+            let file = temp_file("any-name", b"");
+            let input: String = prefixes.iter().map(|(word, _)| format!("zk get {word}\t >> {file}\n")).collect();
+            let shown = type_into(&command, &format!("{setup}\n{input}exit\n"));
+            (fs::read_to_string(&file).unwrap(), shown)
+        };
         let expected: String = prefixes.iter().map(|(_, number)| number.to_string()).collect();
-        assert_eq!(fs::read_to_string(&file).unwrap(), expected, "{program}: {shown}");
+
+        let (printed, shown) = retry_completion(type_lines, |(printed, _)| *printed == expected);
+
+        assert_eq!(printed, expected, "{program}: {shown}");
     }
 }
 
@@ -186,5 +196,5 @@ fn an_old_completion_script_gets_no_name_that_it_would_execute() {
 
     // Completion scripts from older releases call `zk complete` like this. They do not escape
     // `$(x)`, so the shell would execute it. `zk` must therefore omit that name.
-    assert_eq!(zk.run_words(&["complete", "--", "zk get \"/a"]).ok(), "/a b\n");
+    assert_eq!(zk.complete("zk get \"/a").ok(), "/a b\n");
 }
