@@ -133,10 +133,10 @@ impl Replay {
         for path in self.paths(oracle) {
             let (Some(at_sync), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };
             let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= at_sync.mzxid);
-            // A node that was deleted since may be missing, even if another one was created in its
-            // place.
-            let is_same_node = at_sync.czxid == now.czxid;
-            if is_same_node && !is_reported && !oracle.allow_if(was_unreadable(path), Exception::HiddenFromView) {
+            if !is_reported
+                && !oracle.allow_if(at_sync.czxid != now.czxid, Exception::ReplacedAfterSync)
+                && !oracle.allow_if(was_unreadable(path), Exception::HiddenFromView)
+            {
                 return Err(format!(
                     "Synced at {zxid} requires {path} to be {at_sync:?} or newer, but events reported {:?}",
                     self.nodes.get(path)
