@@ -28,12 +28,15 @@ const THREAD_RACE_GROUP: &str = "handovers";
 /// are left to the cost table, the test that checks what each operation costs.
 const EXTRA_COST_GROUP: &str = "costs";
 
-/// Bugs that the simulator need not catch, because an application rarely sees them. The session's
-/// own tests find them.
-///
-/// Swapping a reply and a watch event is rarely visible, because the client delivers everything
-/// from one socket read at once. By the time the caller runs, it usually has both.
-const RARELY_VISIBLE: &[&str] = &["delivers a reply before an earlier watch event"];
+/// Bugs that the simulator need not catch, because an application rarely sees them.
+const RARELY_VISIBLE: &[&str] = &[
+    // The client delivers everything from one socket read at once. By the time the caller runs, it
+    // usually has both. The session's own tests find this bug.
+    "delivers a reply before an earlier watch event",
+    // About one seed in thousands has this case, and any change of the client can lose that seed.
+    // The test `an_ack_whose_late_copy_overtakes_its_resend_is_unknown` scripts it.
+    "late write: takes the failure of a resent ack as final",
+];
 
 struct Outcome {
     mistake: &'static str,
@@ -57,6 +60,10 @@ fn search_for(mistake: &'static str, workload: &dyn Workload) -> Outcome {
     let caught = (0..SEEDS).find_map(|seed| Some((seed, run(seed, &config, workload).err()?.to_string())));
     let was_reached = was_reached();
     mistakes::set(None);
+    if let Some((seed, _)) = &caught {
+        let control = run(*seed, &config, workload).err();
+        assert!(control.is_none(), "seed {seed} of {} fails without {mistake:?} too: {control:?}", workload.name());
+    }
     let is_found_in_ci = caught.as_ref().is_some_and(|(seed, _)| *seed < runs_in_ci(workload));
     Outcome { mistake, was_reached, caught, is_found_in_ci }
 }
