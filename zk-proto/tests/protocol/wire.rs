@@ -1,12 +1,18 @@
 //! Properties of the Jute codec, checked on every captured record and on mutations of it: round
 //! trips, no panics, and bounded allocation.
 
-use std::{fmt::Debug, panic};
+use std::{
+    borrow::Borrow,
+    fmt::Debug,
+    hash::{BuildHasher, RandomState},
+    panic,
+};
 
 use allocation_counter::measure;
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
     record::{Acl, CreateRequest, ExistsRequest, GetChildrenResponse, MultiResponse, RecordType, Value, record_type},
+    request::Children,
     wire::{DecodeError, DecodeErrorKind, Decoder, Encoder, Jute, Text, reserve_frame, split_frame},
 };
 use zk_testing::size::sized;
@@ -171,6 +177,43 @@ fn a_boolean_is_true_unless_it_is_0() {
         assert_eq!(request, ExistsRequest { path: None, watch });
         assert_eq!(to_bytes(&request)[4], u8::from(watch));
     }
+}
+
+/// A map with `Text` keys relies on this to find an entry by a `&str`.
+#[test]
+fn a_text_compares_and_hashes_like_its_str_whatever_its_encoding() {
+    let from_wire = |raw| Text::from_wire(Bytes::from_static(raw));
+    let texts = [
+        (Text::default(), ""),
+        (Text::from("a"), "a"),
+        (Text::from("\u{FFFD}"), "\u{FFFD}"),
+        (Text::from("\u{1F600}"), "\u{1F600}"),
+        // By their bytes, these two would sort in the opposite order: invalid UTF-8, and CESU-8.
+        (from_wire(&b"\xFF"[..]), "\u{FFFD}"),
+        (from_wire(&b"\xED\xA0\xBD\xED\xB8\x80"[..]), "\u{1F600}"),
+    ];
+    let hasher = RandomState::new();
+    for (text, string) in &texts {
+        assert_eq!(<Text as Borrow<str>>::borrow(text), *string);
+        assert_eq!(<Text as AsRef<str>>::as_ref(text), *string);
+        assert_eq!(hasher.hash_one(text), hasher.hash_one(string), "{text:?}");
+        for (other_text, other_string) in &texts {
+            assert_eq!(text == other_text, string == other_string, "{text:?}, {other_text:?}");
+            assert_eq!(text.cmp(other_text), string.cmp(other_string), "{text:?}, {other_text:?}");
+            assert_eq!(text.partial_cmp(other_text), Some(string.cmp(other_string)), "{text:?}, {other_text:?}");
+        }
+    }
+}
+
+#[test]
+fn a_child_list_is_searched_and_compared_by_whole_names() {
+    let children = Children::from_iter(["lock-1", "lock-22"]);
+
+    assert!(children.contains("lock-1") && children.contains("lock-22"));
+    assert!(!children.contains("lock-2") && !children.contains(""));
+    assert_eq!(children, Children::from_iter(["lock-1", "lock-22"]));
+    assert_ne!(children, Children::from_iter(["lock-22", "lock-1"]));
+    assert_ne!(children, Children::from_iter(["lock-1l", "ock-22"]));
 }
 
 #[test]

@@ -311,3 +311,15 @@ fn a_silent_server_does_not_block_a_move() {
 fn config(list: &str) -> Config {
     config_with(|config| config.servers = servers(list))
 }
+
+/// The next handshake carries the session's password, so it must go to a configured server.
+#[test]
+fn a_lookup_result_does_not_replace_servers_that_were_given_by_name() {
+    let mut pair = Pair::connected();
+    let now = pair.now;
+
+    pair.with_session(|session| session.handle_servers(servers("b"), now));
+
+    pair.disconnect();
+    assert_eq!(pair.wait_for_dial().to_string(), "a:2181");
+}

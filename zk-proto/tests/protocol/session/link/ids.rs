@@ -36,6 +36,26 @@ fn calls_with_an_old_link_id_are_ignored() {
     assert!(pair.flush_one_transmit(link).is_some(), "the request waits for the current link");
 }
 
+#[test]
+fn an_old_link_has_no_deadline_and_its_stage_does_not_affect_the_current_dial() {
+    let mut pair = Pair::new(default_config());
+    pair.wait_for_dial();
+    let old = pair.link_id();
+    pair.disconnect();
+    pair.wait_for_dial();
+    let current = pair.link_id();
+    let now = pair.now;
+    pair.with_session(|session| session.handle_stage(current, Stage::Lookup, now));
+    let deadline = pair.session().link_deadline(current).expect("a dial has a deadline");
+
+    pair.with_session(|session| session.handle_stage(old, Stage::Tls, now));
+
+    assert_eq!(pair.session().link_deadline(old), None);
+    assert_eq!(pair.session().link_deadline(current), Some(deadline));
+    pair.advance(deadline.saturating_since(now));
+    assert_eq!(pair.session().stalled_at(), Some(Stage::Lookup));
+}
+
 /// The first `handle_timeout` starts the first dial.
 #[test]
 fn a_new_session_asks_for_an_immediate_handle_timeout() {

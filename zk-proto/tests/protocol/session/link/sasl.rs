@@ -10,7 +10,7 @@ use std::{fmt, sync::Arc};
 
 use zk_proto::{
     record::{GetSaslRequest, SetSaslResponse},
-    sasl::{DigestMd5, Factory, Mechanism, SaslFailure, Step},
+    sasl::{DigestMd5, Factory, Mechanism, SaslFailure, Step, digest_md5::Proof},
     wire::Secret,
 };
 
@@ -167,6 +167,36 @@ fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
     let event = pair.next_event().expect("a challenge");
     assert!(matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra"));
     assert!(!format!("{event:?}").contains("abracadabra"), "{event:?}");
+}
+
+#[test]
+fn the_debug_output_of_a_step_shows_only_the_length_of_its_token() {
+    let failure = || SaslFailure("no ticket".into());
+    for (step, expected) in [
+        (Step::Send("abracadabra".into()), "Send(11 bytes)"),
+        (Step::SendLast("abracadabra".into()), "SendLast(11 bytes)"),
+        (Step::Done, "Done"),
+        (Step::Deferred, "Deferred"),
+        (Step::Fail(failure()), r#"Fail(SaslFailure("no ticket"))"#),
+        (Step::Abort(failure()), r#"Abort(SaslFailure("no ticket"))"#),
+    ] {
+        assert_eq!(format!("{step:?}"), expected);
+    }
+}
+
+#[test]
+fn the_debug_output_of_a_digest_md5_proof_shows_none_of_its_inputs() {
+    let proof = Proof {
+        user: b"bob",
+        realm: b"zk-sasl-md5",
+        password: b"swordfish",
+        nonce: b"server",
+        cnonce: b"client",
+        nonce_count: b"00000001",
+        uri: b"zookeeper/zk-sasl-md5",
+    };
+
+    assert_eq!(format!("{proof:?}"), "Proof { .. }");
 }
 
 #[test]

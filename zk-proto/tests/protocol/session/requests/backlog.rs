@@ -177,6 +177,40 @@ fn a_watch_is_refused_if_its_path_is_too_long_for_set_watches() {
 }
 
 #[test]
+fn a_watch_that_is_refused_by_a_full_queue_leaves_no_trace() {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_bytes = 1));
+    pair.submit(&GetData::new("/first"), 'f');
+    let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+
+    let result = pair.with_session(|session| session.submit_watched(&persistent, 'p', "refused", Default::default()));
+
+    let refused = result.unwrap_err();
+    assert_eq!((refused.tag, refused.reason), ('p', SubmitErrorKind::Full));
+    assert_eq!(pair.session().watch_count(), 0);
+    pair.answer_next(&data_body(b""));
+    // A read that relied on the persistent watch would omit its watch flag, and miss its event.
+    pair.watch(&GetData::new("/a"), 'o', "once");
+    assert!(pair.expect_request(OpCode::GetData).record::<GetDataRequest>().watch);
+}
+
+#[test]
+fn limits_of_zero_let_one_request_pass_at_a_time() {
+    let mut pair = Pair::connected_with(config_with(|config| {
+        config.limits.events = 0;
+        config.limits.in_flight_requests = 0;
+        config.limits.min_in_flight_requests = 0;
+        config.limits.helping_bytes = 0;
+    }));
+    pair.submit(&GetData::new("/a"), 'a');
+    pair.submit(&GetData::new("/b"), 'b');
+
+    for expected in ["a: Ok", "b: Ok"] {
+        pair.answer_next(&data_body(b""));
+        assert_eq!(pair.take_events(), [expected]);
+    }
+}
+
+#[test]
 fn in_flight_requests_limits_the_unanswered_requests() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.in_flight_requests = 3));
     for _ in 0..5 {

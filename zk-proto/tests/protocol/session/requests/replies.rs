@@ -157,6 +157,30 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     }
 }
 
+/// Each reply has one result of the right kind, or one code, so counting them finds nothing wrong.
+#[test]
+fn a_malformed_multi_reply_is_neither_a_success_nor_a_failed_transaction() {
+    let header = |op| record(&MultiHeader { op, done: false, err: ErrorCode::Ok }).to_vec();
+    let code = |code: ErrorCode| [header(OpCode::Error), record(&code).to_vec()].concat();
+    let checked = || header(OpCode::Check);
+    let cases = [
+        ("a result that no write has", vec![checked(), header(OpCode::Sync)], OpCode::Sync),
+        ("an error after a result", vec![checked(), code(ErrorCode::NoNode)], OpCode::Error),
+        ("an error before a result", vec![code(ErrorCode::NoNode), checked()], OpCode::Error),
+        ("a rollback beside a result", vec![checked(), code(ErrorCode::Ok)], OpCode::Error),
+        ("a rollback without an error", vec![code(ErrorCode::Ok)], OpCode::Error),
+    ];
+    for (case, entries, unexpected) in cases {
+        let mut pair = Pair::connected();
+        pair.submit(&Multi { ops: vec![Op::check("/a", None)] }, 'm');
+
+        pair.answer_next(&[entries.concat(), record(&MultiHeader::END).to_vec()].concat());
+
+        let decoded = only_reply(&mut pair).decode::<Multi<'_>>().map_err(|error| error.kind);
+        assert_eq!(decoded, Err(DecodeErrorKind::UnknownMultiEntry(unexpected.code())), "{case}");
+    }
+}
+
 #[test]
 fn a_truncated_body_fails_only_its_own_request() {
     let mut pair = Pair::connected();

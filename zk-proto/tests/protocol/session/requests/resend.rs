@@ -56,6 +56,34 @@ fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
     }
 }
 
+/// The session assumes 32 bytes for each name, and gives up at a reply of 32 MiB.
+#[test]
+fn a_lost_read_of_child_lists_is_measured_by_the_number_of_children() {
+    const FATAL_CHILDREN: i32 = 1 << 20;
+    let measure = |num_children| {
+        let mut pair = Pair::connected();
+        let reads = MultiRead { ops: vec![ReadOp::GetChildren(GetChildren::new("/a")); 33] };
+        pair.submit_with(&reads, 'm', with_resend()).unwrap();
+        pair.flush();
+        pair.reconnect();
+        pair.take_events();
+        for (index, exists) in pair.take_requests().iter().enumerate() {
+            let num_children = if index == 0 { num_children } else { 0 };
+            // The data would exceed the limit, but is not part of the reply.
+            pair.answer(exists, &record(&Stat { num_children, data_length: 1 << 20, ..Stat::default() }));
+        }
+        pair
+    };
+
+    let mut below_limit = measure(FATAL_CHILDREN - 1);
+    assert_eq!(below_limit.take_ops(), [OpCode::MultiRead]);
+    below_limit.assert_no_events();
+
+    let mut at_limit = measure(FATAL_CHILDREN);
+    assert_eq!(at_limit.take_ops(), []);
+    assert_eq!(at_limit.take_events(), ["m: LostRepeatedly { connections: 1 }"]);
+}
+
 /// Replies arrive in order, so a malformed one points to the oldest read, here `/bad`. That is
 /// stronger evidence than a plain disconnect, so this read gets only one more attempt.
 #[test]

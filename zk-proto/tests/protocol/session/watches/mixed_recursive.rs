@@ -168,6 +168,40 @@ fn before_3_9_a_persistent_watch_beside_a_recursive_one_reports_unreadable_child
     }
 }
 
+#[test]
+fn a_throttled_check_for_unreadable_children_is_resent_and_finds_the_missed_change() {
+    let mut pair = connected_to(Before3_9);
+    set_watch(&mut pair, &persistent("/a"), "node");
+    set_watch(&mut pair, &recursive("/a"), "tree");
+    answer_with_cversion(&mut pair, 7);
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
+    assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+
+    pair.refuse_next(ErrorCode::ThrottledOp);
+
+    pair.assert_no_events();
+    // The `cversion` counts two changes, of which the session has reported one.
+    answer_with_cversion(&mut pair, 9);
+    assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+}
+
+#[test]
+fn a_denied_check_for_unreadable_children_reports_nothing_and_still_sets_the_child_watch() {
+    let mut pair = connected_to(Before3_9);
+    set_watch(&mut pair, &persistent("/a"), "node");
+    set_watch(&mut pair, &recursive("/a"), "tree");
+
+    pair.refuse_next(ErrorCode::NoAuth);
+
+    pair.assert_no_events();
+    let set = pair.expect_request(OpCode::SetWatches);
+    assert_eq!(set.relative_zxid(), Zxid(pair.zxid), "earlier changes must not fire the watch");
+    assert_eq!(set.watch_paths(), WatchPaths { child: vec!["/a".into()], ..WatchPaths::default() });
+    pair.answer(&set, &[]);
+    pair.deliver(&event_frame(EventType::NodeChildrenChanged, "/a", NO_ZXID));
+    assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
+}
+
 /// A `setWatches` for a missing node causes a `NodeDeleted` of its own, which never has a zxid.
 #[test]
 fn a_deletion_just_before_the_child_watch_is_set_is_reported_once() {

@@ -1,6 +1,9 @@
 //! When a bundle is lost or fails, the session resends its reads singly.
 
-use super::{ANY_ZXID, abbreviate, answer_bundle, reply_body, submit_reads, submit_write, supporting_bundles};
+use super::{
+    ANY_ZXID, abbreviate, answer_bundle, reply_body, submit_reads, submit_small, submit_write, supporting_bundles,
+    take_read_results,
+};
 use crate::session::support::*;
 
 #[test]
@@ -69,6 +72,41 @@ fn a_reply_with_too_few_results_resends_only_the_unanswered_reads() {
 
     assert_eq!(pair.take_events(), ["a: Ok"]);
     assert_eq!(abbreviate(&pair.take_requests()), ["b", "c"]);
+}
+
+#[test]
+fn a_read_whose_result_is_truncated_at_any_byte_is_resent() {
+    let end_of_last =
+        |results: &[Result<&[u8], ErrorCode>]| reply_body(results).len() - record(&MultiHeader::END).len();
+    let results = [Ok(&b"first"[..]), Ok(b"second")];
+    for len in end_of_last(&results[..1])..end_of_last(&results) {
+        let mut pair = supporting_bundles();
+        submit_reads(&mut pair, "ab");
+
+        pair.answer_next(&reply_body(&results)[..len]);
+
+        assert_eq!(take_read_results(&mut pair), [('a', "first".to_owned())], "{len} bytes");
+        assert_eq!(abbreviate(&pair.take_requests()), ["b"], "{len} bytes");
+    }
+}
+
+#[test]
+fn a_read_that_has_timed_out_is_not_resent_with_the_rest_of_its_bundle() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "a");
+    submit_small(&mut pair, &GetData::new("/b"), 'b', with_timeout(SECOND));
+    submit_reads(&mut pair, "c");
+    let bundle = pair.expect_request(OpCode::MultiRead);
+    pair.advance(2 * SECOND);
+    assert_eq!(pair.take_events(), ["b: TimedOut { sent: Perhaps }"]);
+
+    pair.refuse(&bundle, ErrorCode::SystemError);
+
+    let resent = pair.take_requests();
+    assert_eq!(abbreviate(&resent), ["a", "c"]);
+    resent.iter().for_each(|request| pair.answer(request, &data_body(b"")));
+    assert_eq!(pair.take_events(), ["a: Ok", "c: Ok"]);
+    assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
 /// An unexpected error may be due to the bundle itself, such as its size. Single reads may succeed.

@@ -1,6 +1,6 @@
 //! Each read gets its own result, although it was sent in a bundle.
 
-use zk_proto::record::{ErrorResponse, MultiResponse, MultiResult};
+use zk_proto::record::{ErrorResponse, GetDataResponse, MultiResponse, MultiResult};
 
 use super::{
     answer_bundle, bundled_paths, read_counts, reply_body, submit_reads, submit_small, supporting_bundles,
@@ -29,6 +29,19 @@ fn each_read_of_a_bundle_gets_its_own_result() {
     assert_eq!(metrics.in_flight, 0);
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);
+}
+
+/// Null data has the length -1, and no bytes.
+#[test]
+fn null_data_in_a_bundle_stays_null_and_does_not_shift_the_next_result() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "ab");
+    let header = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::Ok });
+    let null = record(&GetDataResponse { data: None, stat: Stat::default() });
+
+    pair.answer_next(&[header, null, reply_body(&[Ok(b"2")])].concat());
+
+    assert_eq!(take_read_results(&mut pair), [('a', "null".to_owned()), ('b', "2".to_owned())]);
 }
 
 #[test]

@@ -20,6 +20,23 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
     assert_eq!(pair.take_ops(), []);
 }
 
+/// A read normally omits its watch flag if a persistent watch on its path is queued before it.
+#[test]
+fn a_one_shot_watch_does_not_rely_on_a_persistent_watch_that_the_server_will_refuse() {
+    let mut pair = on_server_before_3_5();
+    pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "persistent");
+
+    pair.watch(&GetData::new("/a"), 'o', "once");
+
+    let sent = pair.expect_request(OpCode::GetData);
+    assert!(sent.record::<GetDataRequest>().watch, "the read must set its own watch");
+    pair.answer(&sent, &data_body(b""));
+    assert_eq!(pair.take_ops(), []);
+    let no_zxid = -1;
+    pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", no_zxid));
+    assert_eq!(pair.take_events(), ["p: Server(Unimplemented)", "o: Ok", "once: NodeDataChanged /a"]);
+}
+
 /// Returns a connected session whose `whoAmI` (3.7) and `addWatch` (3.6) were refused.
 fn after_unsupported_operations() -> Pair {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
